@@ -1,9 +1,9 @@
-//! Lifeguard's local health (section IV-A): how much this agent should doubt itself before it doubts others.
+//! Lifeguard's local health awareness (section IV-A): a node that seems degraded is slower to suspect others.
 
 use crate::model::simulation::if_planted;
 use std::time::Duration;
 
-/// A score from 0 (healthy) up; our own timeouts stretch by score + 1.
+/// Health score, where 0 is healthy. Local timeouts are multiplied by score + 1.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Awareness {
     score: u32,
@@ -11,7 +11,7 @@ pub(super) struct Awareness {
 }
 
 impl Awareness {
-    /// Starts healthy. The score stays below `max` (and at 0 if `max` is 0 or 1: stretching off).
+    /// Starts healthy. The score stays below `max` (and at 0 if `max` is 0 or 1: scaling disabled).
     pub const fn new(max: u32) -> Awareness {
         Awareness { score: 0, max }
     }
@@ -20,12 +20,12 @@ impl Awareness {
         self.score
     }
 
-    /// Signs of our own trouble: a failed probe, missing nacks, having to refute, having stood still.
+    /// Records a sign of local trouble: a failed probe, missing nacks, a refutation or a stall.
     pub fn worsen(&mut self, by: u32) {
         self.score = self.score.saturating_add(by).min(self.max.saturating_sub(1));
     }
 
-    /// A probe went well.
+    /// Records a successful probe.
     pub fn recover(&mut self) {
         self.score = self.score.saturating_sub(1);
     }

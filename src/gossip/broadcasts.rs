@@ -1,24 +1,23 @@
-//! News waiting to ride along: of members, where newer news of one replaces older, and events. Each is sent a limited
-//! number of times, the least sent first.
+//! Broadcast queues for piggybacking. Each message is retransmitted a limited number of times, least transmitted first.
+//! A newer message about a member replaces the older one.
 
 use super::packet::{MAX_RUMORS, PacketBuilder};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Broadcasts kept. At the bound the one sent most often, then the oldest, is dropped: syncs carry what it said.
+/// Queue limit. When full, the oldest of the most transmitted is dropped; push/pull makes up for it.
 const MAX_BROADCASTS: usize = 4096;
 
 /// How many broadcasts are tried for one packet when the next ones do not fit.
 const LOOK_AHEAD: usize = 32;
 
-/// Events kept. At the bound one that was sent most often, and of those the oldest, is dropped: syncs carry it while it
-/// is recent.
+/// Event queue limit. When full, the oldest of the most transmitted is dropped; push/pull carries recent events.
 const MAX_EVENT_BROADCASTS: usize = 512;
 
-/// How often it was sent, then its turn among those.
+/// Transmit count, then a tie-breaker.
 type Rank = (u32, u64);
 
-/// Which of those that were sent equally often goes first.
+/// Order among broadcasts with the same transmit count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SendOrder {
     NewestFirst,
@@ -31,7 +30,7 @@ struct Broadcast {
     rumor: Arc<[u8]>,
 }
 
-/// The queue, by fingerprint of whom or what the news is about.
+/// A broadcast queue, keyed by the fingerprint of each message's subject.
 #[derive(Debug)]
 pub(super) struct Broadcasts {
     turn: SendOrder,
@@ -41,7 +40,7 @@ pub(super) struct Broadcasts {
     born: u64,
 }
 
-/// Whether a broadcast had to go for a new one.
+/// Whether queueing evicted another broadcast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Queued {
     Fits,
@@ -53,12 +52,12 @@ impl Broadcasts {
         Broadcasts { turn, bound, queue: BTreeMap::new(), by_member: BTreeMap::new(), born: 0 }
     }
 
-    /// For news of members: the newest is what counts.
+    /// A queue for membership updates, newest first.
     pub fn of_members() -> Broadcasts {
         Broadcasts::new(SendOrder::NewestFirst, MAX_BROADCASTS)
     }
 
-    /// For events, in the order in which they came.
+    /// A queue for events, in arrival order.
     pub fn of_events() -> Broadcasts {
         Broadcasts::new(SendOrder::OldestFirst, MAX_EVENT_BROADCASTS)
     }
@@ -76,7 +75,7 @@ impl Broadcasts {
         self.by_member.clear();
     }
 
-    /// Whether news about this member still waits.
+    /// Whether a broadcast about this member is still queued.
     pub fn holds(&self, about: u64) -> bool {
         self.by_member.contains_key(&about)
     }
@@ -99,7 +98,7 @@ impl Broadcasts {
         queued
     }
 
-    /// Drops the oldest of those that were sent most often.
+    /// Evicts the oldest of the most transmitted broadcasts.
     fn drop_one(&mut self) {
         let most = self.queue.last_key_value().map_or(0, |((sent, _), _)| *sent);
         let oldest = match self.turn {
@@ -114,8 +113,8 @@ impl Broadcasts {
         }
     }
 
-    /// Fills `packet` up to `budget` bytes, but for news about `told`, who is spoken of in it already; what was sent
-    /// `limit` times is done. If nothing fits an empty packet, the first goes alone.
+    /// Fills `packet` up to `budget` bytes, skipping the member `told`, which the packet already covers. A broadcast is
+    /// retired after `limit` transmissions. If nothing fits an empty packet, the first is sent alone.
     pub fn fill(&mut self, packet: &mut PacketBuilder, budget: usize, limit: u32, told: Option<u64>) {
         let mut chosen = Vec::new();
         let mut length = packet.len();

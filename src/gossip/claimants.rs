@@ -1,11 +1,10 @@
-//! Newcomers whose name is taken, and whether its holder is dead.
+//! Name conflicts: decides when a new node may take the name of an existing member.
 //!
-//! A pod that was killed is back within a second: under its name, with an empty disk and at a new address. But a living
-//! member must never lose its name to a newcomer, and silence proves nothing: it may be us who are cut off, or the
-//! holder may only stand still. What does prove something is the word of the machine at the holder's address that
-//! nobody listens there. So it is asked as soon as the name is claimed. A member that has failed by the pool's
-//! judgement, and whose machine says so afterwards, is known to be dead: the newcomer is called back, and has the name.
-//! Without that proof the name is free after `dead_node_reclaim`, as in Consul.
+//! A killed pod is back within a second, with the same name, an empty disk and a new address. But a live member must
+//! never lose its name, and silence is no proof of death: we may be partitioned, or the holder may be stalled. A
+//! refused connection is proof, so the holder is dialed as soon as its name is claimed. If it has been declared failed
+//! and its host then refuses the connection, the claimant is contacted and gets the name. Without that proof the name
+//! is released after `dead_node_reclaim`, as in Consul.
 
 use super::machine::Gossip;
 use super::member::Profile;
@@ -17,29 +16,27 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Claimants remembered at once. Further ones wait for `dead_node_reclaim`.
+/// Limit on tracked claimants. Further ones wait for `dead_node_reclaim`.
 const MAX_CLAIMANTS: usize = 256;
 
-/// How long a claimant is remembered that is not heard of again: whoever was turned away tries again within half a
-/// minute.
+/// How long a silent claimant is remembered. A rejected node retries within 30 s.
 const REMEMBERED: Duration = Duration::from_secs(90);
 
-/// A holder is asked at most once in so many probe intervals for each claimant.
+/// Minimum time between dials of a holder for one claimant, in probe intervals.
 const ASK_AGAIN_PROBES: u32 = 5;
 
 /// What is known of the holder since its name was claimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum HolderStatus {
-    /// Nothing: it was not asked yet, or there was no answer at all.
+    /// Not dialed yet, or no response.
     Unknown,
-    /// Its machine said at that time that nobody listens at its address.
+    /// Its host refused a connection at this time.
     Gone(Instant),
-    /// It answered. So there are two nodes with one name, and the claimant must not get it from a short outage of the
-    /// other.
+    /// It responded, so two nodes share a name. The claimant must not get it during a short outage of the holder.
     Lives,
 }
 
-/// Somebody who claims a name that another member has.
+/// A node that claims another member's name.
 #[derive(Debug)]
 struct Claimant {
     alive: Alive,
@@ -47,21 +44,21 @@ struct Claimant {
     holder: SocketAddr,
     holder_status: HolderStatus,
     asked: Option<Instant>,
-    /// When its claim is looked at again.
+    /// When the claim is next checked.
     due: Option<Instant>,
 }
 
-/// All of them, by name and by the address they claim it from.
+/// All claimants, by name and address.
 #[derive(Debug, Default)]
 pub(super) struct Claimants(BTreeMap<(NodeName, SocketAddr), Claimant>);
 
 impl Claimants {
-    /// When the first claim is to be looked at.
+    /// When the next claim is due to be checked.
     pub fn deadline(&self) -> Option<Instant> {
         self.0.values().filter_map(|claimant| claimant.due).min()
     }
 
-    /// The holder of `name` was found dead, or more is known of it: all claims to it are looked at again.
+    /// Schedules a check of all claims to `name`, after its holder's state changed.
     pub fn recheck(&mut self, now: Instant, name: &NodeName) {
         self.of(name).for_each(|claimant| claimant.due = Some(now));
     }
@@ -71,13 +68,13 @@ impl Claimants {
         self.0.iter_mut().filter(move |((claimed, _), _)| *claimed == name).map(|(_, claimant)| claimant)
     }
 
-    /// Whether the machine at `holder` has said, after `since`, that the member of this name is gone.
+    /// Whether the host at `holder` has refused a connection after `since`.
     pub fn outlived(&self, claimant: &Profile, holder: SocketAddr, since: Instant) -> bool {
         let claimant = self.0.get(&(claimant.name.clone(), claimant.addr)).filter(|claimant| claimant.holder == holder);
         claimant.is_some_and(|claimant| matches!(claimant.holder_status, HolderStatus::Gone(at) if at >= since))
     }
 
-    /// Drops the claims of those who have the name now, and of those who were not heard of for long.
+    /// Drops claims that were granted or have expired.
     fn forget(&mut self, now: Instant, holders: impl Fn(&NodeName) -> Option<SocketAddr>) {
         self.0.retain(|(name, addr), claimant| now.since(claimant.heard) < REMEMBERED && holders(name) != Some(*addr));
     }
@@ -88,7 +85,7 @@ impl Claimants {
 }
 
 impl Gossip {
-    /// Somebody claims the name of member `id` from another place, and may not have it yet.
+    /// Records a claim to the name of member `id` from another address that cannot be granted yet.
     pub(super) fn contest(&mut self, now: Instant, id: SlotId, alive: Alive) {
         let holder = self.table[id].profile.addr;
         let key = (alive.profile.name.clone(), alive.profile.addr);
@@ -108,7 +105,7 @@ impl Gossip {
         claimant.due = Some(claimant.due.map_or(next, |due| due.min(next)));
     }
 
-    /// Looks at the claims whose time has come.
+    /// Checks the claims that are due.
     pub(super) fn claimants_due(&mut self, now: Instant) {
         if self.claimants.deadline().is_none_or(|at| at > now) {
             return;
@@ -128,14 +125,14 @@ impl Gossip {
         let pause = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
         let holder = self.table.find(&key.0);
         let dead = holder.is_none_or(|id| self.table[id].life == Liveness::Dead);
-        // While the holder counts as alive, the next word of the claimant, or the holder's death, is soon enough.
+        // While the holder is alive, it is enough to recheck on the claimant's next message or the holder's death.
         claimant.due = dead.then_some(now + pause);
         let Some(id) = holder.filter(|id| !self.may_take_over(now, *id, &alive)) else { return self.call_back(now, &alive) };
         let profile = self.table[id].profile.clone();
         if let Some(claimant) = self.claimants.0.get_mut(key) {
             claimant.asked = Some(now);
         }
-        // Two living processes cannot share an address: if another member answers there, the holder does not.
+        // Two live processes cannot share an address: if another member is alive there, the holder is gone.
         let followed =
             self.table.iter().any(|slot| slot.life == Liveness::Alive && slot.profile.addr == profile.addr && slot.profile.name != key.0);
         if followed {
@@ -144,14 +141,13 @@ impl Gossip {
         self.dial(profile.addr, StreamPurpose::AskHolder { name: key.0.clone(), addr: profile.addr });
     }
 
-    /// The name is free: whoever was turned away is told, by a sync and by our opinion of the name, which it has to
-    /// outdo.
+    /// Notifies a rejected claimant that the name is free: syncs with it and sends the claim that it has to refute.
     fn call_back(&mut self, now: Instant, alive: &Alive) {
         self.contradict(now, &alive.profile);
         self.dial(alive.profile.addr, StreamPurpose::Rejoin);
     }
 
-    /// The machine at `addr` says that nobody listens there, where the member of this name was.
+    /// Handles a refused connection to `addr`, the address of the member `name`.
     pub(super) fn holder_is_gone(&mut self, now: Instant, name: &NodeName, addr: SocketAddr) {
         let Some(id) = self.table.find(name).filter(|id| self.table[*id].profile.addr == addr) else { return };
         let mut claimed = false;
@@ -163,7 +159,7 @@ impl Gossip {
         match self.table[id].life {
             Liveness::Dead if claimed => self.claimants.recheck(now, name),
             Liveness::Alive | Liveness::Suspect if claimed => {
-                // Others may reach it where we do not. It has the shortest suspicion's time to let us know.
+                // Other members may still reach it, so it gets the minimum suspicion timeout to refute.
                 let (incarnation, by) = (self.table[id].incarnation, self.setup.name.clone());
                 self.apply_claim(now, id, ClaimKind::Suspect, incarnation, &by);
                 self.hasten_suspicion(now, id);
@@ -172,8 +168,8 @@ impl Gossip {
         }
     }
 
-    /// The member of this name answered at `addr`. It and those who claim its name are told of each other, for an
-    /// operator has to end this.
+    /// Handles a response from the holder at `addr`. Holder and claimants are notified of each other, since only an
+    /// operator can resolve the conflict.
     pub(super) fn holder_lives(&mut self, now: Instant, name: &NodeName, addr: SocketAddr) {
         let Some(id) = self.table.find(name).filter(|id| self.table[*id].profile.addr == addr) else { return };
         let holder = Rumor::Alive(Alive { profile: self.table[id].profile.clone(), incarnation: self.table[id].incarnation });

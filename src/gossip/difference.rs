@@ -1,32 +1,31 @@
-//! What a sync has to exchange: two ordered lists of digests are walked side by side, as in the merge step of merge
-//! sort.
+//! Computes what a push/pull must exchange by merging two sorted lists of digests.
 //!
-//! Example, members by name fingerprint, `name@incarnation`:
+//! Example, with members written as `name@incarnation`:
 //!
-//! | here | there | result |
+//! | local | remote | result |
 //! |---|---|---|
 //! | a@3 | a@3 | equal: nothing |
-//! | b@5 | b@4 | newer here: we send it |
-//! | c@1 | c@2 | newer there: we ask for it |
-//! | d@2 failed | d@2 alive | equal age, another condition: both rows go both ways, and each side merges them |
-//! | e@1 | | unknown there: we send it |
-//! | | f@1 | unknown here: we ask for it |
+//! | b@5 | b@4 | newer locally: push |
+//! | c@1 | c@2 | newer remotely: pull |
+//! | d@2 failed | d@2 alive | same incarnation, different state: push and pull, and each side merges |
+//! | e@1 | | unknown remotely: push |
+//! | | f@1 | unknown locally: pull |
 
 use super::frame::Digest;
 use std::cmp::Ordering;
 use std::iter::Peekable;
 
-/// What two tables do not agree on, by name fingerprint.
+/// The members on which two tables differ, by name fingerprint.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct TableDifference {
-    /// Newer here, or different at equal age.
+    /// To push: newer locally, or different at the same incarnation.
     pub ours: Vec<u64>,
-    /// Newer there, or different at equal age.
+    /// To pull: newer remotely, or different at the same incarnation.
     pub wanted: Vec<u64>,
 }
 
 impl TableDifference {
-    /// Both sides in order of name fingerprint.
+    /// Both inputs must be sorted by name fingerprint.
     pub fn walk(&mut self, ours: impl Iterator<Item = Digest>, theirs: impl Iterator<Item = Digest>) {
         let (mut ours, mut theirs) = (ours.peekable(), theirs.peekable());
         while let Some(side) = next_side(&mut ours, &mut theirs) {
@@ -46,7 +45,7 @@ impl TableDifference {
         match ours.incarnation.cmp(&theirs.incarnation) {
             Ordering::Greater => self.ours.push(ours.name),
             Ordering::Less => self.wanted.push(ours.name),
-            // One incarnation, two opinions: neither is newer, so both rows travel and the lattice in `merge` decides.
+            // Same incarnation, different state: exchange both rows and let the lattice in `merge` decide.
             Ordering::Equal => {
                 self.ours.push(ours.name);
                 self.wanted.push(ours.name);
@@ -57,7 +56,7 @@ impl TableDifference {
 
 /// Which of two ordered lists has the next name; `None` at the end of both.
 fn next_side(ours: &mut Peekable<impl Iterator<Item = Digest>>, theirs: &mut Peekable<impl Iterator<Item = Digest>>) -> Option<Ordering> {
-    // A list that has ended takes no further turn: all that is left of the other one is unknown to this side.
+    // Once one list ends, the rest of the other is unknown to that side.
     match (ours.peek(), theirs.peek()) {
         (None, None) => None,
         (Some(_), None) => Some(Ordering::Less),

@@ -1,4 +1,5 @@
-//! Telling: rumors ride on every datagram, and when there is news a few random members are told each interval.
+//! Dissemination: broadcasts are piggybacked on every datagram, and gossiped to a few random members each interval
+//! while any are queued.
 
 use super::broadcasts::{Queued, retransmit_limit};
 use super::envelope::{CHECKSUM_BYTES, add_checksum};
@@ -13,16 +14,16 @@ use rand::seq::SliceRandom;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Room in a datagram that encryption may need (version, nonce and tag of AES-GCM).
+/// Bytes reserved in a datagram for encryption (version, nonce and AES-GCM tag).
 const ENCRYPTION_OVERHEAD: usize = 32;
 
-/// One of those that failed a short time ago is asked about every so many probe intervals.
+/// Approximate time between pings of a recently failed member, in probe intervals.
 const ASK_THE_DEAD_PROBES: u32 = 5;
 
-/// Unasked-for answers a second: whoever repeats stale news must not make us repeat ours without end.
+/// Limit on unsolicited replies, so that a peer that repeats stale messages cannot cause unbounded traffic.
 const MAX_REPLIES_PER_SECOND: u32 = 64;
 
-/// A budget of unasked-for answers.
+/// Rate limiter for unsolicited replies.
 #[derive(Debug, Default)]
 pub(super) struct ReplyLimit {
     second: u64,
@@ -41,12 +42,12 @@ impl ReplyLimit {
 }
 
 impl Gossip {
-    /// Queues news about a member, or about ourselves.
+    /// Queues a broadcast about a member, which may be the local node.
     pub(super) fn broadcast(&mut self, now: Instant, about: &NodeName, rumor: &Rumor) {
         if self.broadcasts.push(name_hash(about), encode_rumor(rumor)) == Queued::DroppedAnother {
             self.stats.broadcasts_dropped += 1;
         }
-        // At once if the last round is long enough ago: waiting for a tick would only delay every hop.
+        // Gossip immediately if the last round is old enough: waiting for a tick would delay every hop.
         self.timers.spread.get_or_insert(self.timers.spread_again.max(now));
     }
 
@@ -61,12 +62,11 @@ impl Gossip {
         self.broadcast(now, &about, &Rumor::Claim(claim));
     }
 
-    /// Whether anything waits to be told.
     pub(super) fn has_broadcasts(&self) -> bool {
         !self.broadcasts.is_empty() || !self.event_broadcasts.is_empty()
     }
 
-    /// One round of telling.
+    /// Runs one gossip round.
     pub(super) fn spread(&mut self, now: Instant) {
         let interval = self.setup.tuning.gossip_interval;
         self.recent.retain(|(until, _)| *until > now);
@@ -78,7 +78,7 @@ impl Gossip {
             self.transmit(addr, None, None);
         }
         if self.table.live().is_empty() && self.recent.is_empty() {
-            // Nobody to tell: whoever comes learns it by a sync.
+            // No peers. Later members catch up by push/pull.
             self.broadcasts.clear();
             self.event_broadcasts.clear();
         }
@@ -86,7 +86,7 @@ impl Gossip {
         self.timers.spread = self.has_broadcasts().then_some(now + interval);
     }
 
-    /// Sends one datagram: the head, what this receiver should hear first, then whatever news still fits.
+    /// Sends one datagram: `head`, then `first`, then as many broadcasts as fit.
     pub(super) fn transmit(&mut self, to: SocketAddr, head: Option<&ProbeMessage>, first: Option<&Rumor>) {
         let version = super::Versions::OURS.min;
         let mut packet = PacketBuilder::new(version, head);
@@ -97,7 +97,7 @@ impl Gossip {
         let told = first.and_then(Rumor::about).map(name_hash);
         let budget = self.setup.tuning.udp_buffer.saturating_sub(ENCRYPTION_OVERHEAD + CHECKSUM_BYTES);
         self.broadcasts.fill(&mut packet, budget, limit, told);
-        // Events take what room the members leave.
+        // Events use the space that membership updates leave.
         self.event_broadcasts.fill(&mut packet, budget, limit, None);
         if !self.has_broadcasts() {
             self.timers.spread = None;
@@ -114,7 +114,7 @@ impl Gossip {
         self.output(GossipOutput::Send { to, bytes: bytes.into() });
     }
 
-    /// What we hold against a member: it should be the first to hear.
+    /// Our current claim against a member, if any. It is sent to that member first, so that it can refute.
     pub(super) fn opinion(&self, name: &NodeName) -> Option<Rumor> {
         let slot = &self.table[self.table.find(name)?];
         let kind = match (slot.mark(), &slot.suspicion) {
@@ -133,21 +133,21 @@ impl Gossip {
         draw(&mut self.rng, count, live.len(), |n| Some(live[n]).filter(|id| Some(*id) != except))
     }
 
-    /// Up to `count` different members to tell: live, or failed a short time ago and perhaps only cut off.
+    /// Up to `count` distinct members that are live, or failed recently and may only be partitioned.
     fn gossip_targets(&mut self, count: usize) -> Vec<SlotId> {
         let (live, recent) = (self.table.live(), &self.recent);
         draw(&mut self.rng, count, live.len() + recent.len(), |n| Some(live.get(n).copied().unwrap_or_else(|| recent[n - live.len()].1)))
     }
 
-    /// Somebody has just died: it is told news for a while, and asked whether it really is dead.
+    /// Keeps gossiping to a newly dead member for a while, and checks whether it really is dead.
     pub(super) fn keep_gossiping_to(&mut self, now: Instant, id: SlotId) {
         self.recent.push((now + self.setup.tuning.gossip_to_the_dead, id));
         let first = now + self.ask_delay();
         self.timers.ask_the_dead.get_or_insert(first);
     }
 
-    /// Tells one of those that failed a short time ago, and lives perhaps, what is said of it. If everybody but us has
-    /// heard its refutation, nobody else would tell it that we have not.
+    /// Sends a recently failed member the claim against it. If only we missed its refutation, nothing else would prompt
+    /// it to repeat that.
     pub(super) fn ask_the_dead(&mut self, now: Instant) {
         self.recent.retain(|(until, _)| *until > now);
         let next = now + self.ask_delay();
@@ -167,7 +167,7 @@ impl Gossip {
         (self.setup.tuning.probe_interval * ASK_THE_DEAD_PROBES).mul_f64(self.rng.random_range(0.5..1.0))
     }
 
-    /// Who speaks of `id` as failed at an incarnation that is over has missed its later word: it is told that.
+    /// Sends the current state of `id` to a peer that reported it failed at an outdated incarnation.
     pub(super) fn correct(&mut self, now: Instant, id: SlotId, to: SocketAddr) {
         if self.reply_limit.allows(now) {
             let slot = &self.table[id];
@@ -177,8 +177,7 @@ impl Gossip {
     }
 }
 
-/// Pools up to this size are shuffled; larger ones are drawn from at random, where a few misses make a round smaller,
-/// not biased.
+/// Pools up to this size are shuffled. Larger ones are sampled; a few misses shrink a round but do not bias it.
 const SHUFFLED: usize = 16;
 
 /// Up to `count` different picks of `0..of`.

@@ -1,46 +1,46 @@
-//! The outermost layer of datagrams and frames: plain or LZ4, with a bound on what it may unpack to. A datagram may
-//! have a checksum in front.
+//! The outer layer of datagrams and frames: uncompressed or LZ4, with a limit on the decompressed size. A datagram may
+//! be prefixed with a checksum.
 
 /// Shorter contents are not worth compressing.
 const WORTH_COMPRESSING: usize = 256;
 
 const PLAIN: u8 = 0;
 const LZ4: u8 = 1;
-/// Two bits or more away from every other mark, so that one flipped bit cannot make a datagram pass unchecked.
+/// Differs from every other marker in at least two bits, so that one bit flip cannot disable verification.
 const CHECKED: u8 = 0x0c;
 
-/// What a checksum adds: its mark and a CRC-32, little-endian.
+/// Checksum overhead: the marker and a little-endian CRC-32.
 pub(super) const CHECKSUM_BYTES: usize = 5;
 
-/// Why bytes could not be unpacked.
+/// Why an envelope could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// Ends too early, or starts with an unknown mark.
+    /// Truncated, or starts with an unknown marker.
     #[error("not a gossip envelope")]
     Unknown,
-    /// Longer than the receiver takes.
+    /// Exceeds the receiver's size limit.
     #[error("{claimed} bytes unpacked; the limit is {limit}")]
     TooLong {
-        /// The length it claims.
+        /// Declared length in bytes.
         claimed: usize,
-        /// The longest taken.
+        /// Maximum length in bytes.
         limit: usize,
     },
-    /// LZ4 that does not unpack to the length it claims.
+    /// LZ4 data that does not decompress to the declared length.
     #[error("corrupt LZ4")]
     Corrupt,
-    /// It was changed on its way.
+    /// Checksum mismatch: corrupted in transit.
     #[error("wrong checksum")]
     Checksum,
 }
 
-/// Puts a checksum in front of what [`wrap`] made. UDP's own is weak and optional, and an address with a flipped bit
-/// would be believed and passed on.
+/// Prefixes the output of [`wrap`] with a checksum. UDP's checksum is weak and optional, and a corrupted address would
+/// be accepted and gossiped on.
 pub(super) fn add_checksum(wrapped: &[u8]) -> Vec<u8> {
     [&[CHECKED][..], &crc32fast::hash(wrapped).to_le_bytes(), wrapped].concat()
 }
 
-/// What stands behind the checksum; all of `datagram` if it has none.
+/// Verifies and strips the checksum. Returns all of `datagram` if it has none.
 pub(super) fn verify_checksum(datagram: &[u8]) -> Result<&[u8], EnvelopeError> {
     let Some(checked) = datagram.strip_prefix(&[CHECKED]) else { return Ok(datagram) };
     let (sum, wrapped) = checked.split_first_chunk().ok_or(EnvelopeError::Unknown)?;
@@ -65,7 +65,7 @@ pub(super) fn wrap(content: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The content of `bytes`, at most `limit` long, given to `read`.
+/// Decodes `bytes` to at most `limit` bytes and passes them to `read`.
 pub(super) fn unwrap<T>(bytes: &[u8], limit: usize, read: impl FnOnce(&[u8]) -> T) -> Result<T, EnvelopeError> {
     let (&mark, rest) = bytes.split_first().ok_or(EnvelopeError::Unknown)?;
     match mark {

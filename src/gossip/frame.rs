@@ -1,4 +1,5 @@
-//! What streams carry: the fallback ping, and the sync that exchanges digests first and then only what differs.
+//! Stream messages: the TCP fallback ping, and the push/pull sync, which exchanges digests first and then only the
+//! differences.
 
 use super::envelope;
 use super::member::{Profile, Versions};
@@ -9,78 +10,77 @@ use crate::model::{NodeName, codec};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Longest frame, unpacked. Longer contents are split ([`SyncFrame::Rows`]) or cannot occur: the digests of a full
-/// table fit.
+/// Maximum decompressed frame size. [`SyncFrame::Rows`] is split to fit; the digests of a full table fit in one.
 pub const MAX_FRAME: usize = 1024 * 1024;
 
 /// One message on a stream.
 ///
-/// A sync goes `SyncOpening`, then perhaps `MissingEvents`, then `Same` or `Refused`, or `Buckets`, `Digests`, `Rows`,
-/// `Rows`; the dialer speaks first and last.
+/// A sync is `Open`, optionally `Told`, then either `Same`, `Refused`, or `Buckets`, `Digests`, `Rows`, `Rows`. The
+/// dialer starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncFrame {
-    /// Are you `to`? The way for UDP may be broken.
+    /// Fallback ping, in case UDP is blocked.
     Ping {
-        /// Who is meant.
+        /// The intended recipient.
         to: NodeName,
     },
-    /// The answer to a ping: the member pinged is here.
+    /// Response to a ping.
     Ack,
-    /// Let us compare.
+    /// Starts a sync.
     Open(SyncOpening),
-    /// Nothing differs.
+    /// The tables are equal.
     Same,
-    /// You are not let in.
+    /// The dialer is rejected.
     Refused {
         /// Why, for the operator.
         reason: String,
     },
-    /// The fingerprints of my buckets.
+    /// The listener's bucket fingerprints.
     Buckets {
         /// The listener's name.
         from: NodeName,
-        /// One a bucket.
+        /// One fingerprint per bucket.
         sums: Vec<u64>,
     },
-    /// My members of the buckets that differ.
+    /// The dialer's digests for the buckets that differ.
     Digests {
         /// The differing buckets, ascending.
         buckets: Vec<BucketDigests>,
     },
-    /// What you lack, and what I lack.
+    /// Members pushed to the peer, and members requested from it.
     Rows {
-        /// Members newer here.
+        /// Members that are newer at the sender.
         rows: Vec<MemberRow>,
-        /// Name fingerprints of members newer there.
+        /// Name fingerprints of members that are newer at the receiver.
         wanted: Vec<u64>,
         /// How many more frames of rows follow.
         more: u32,
     },
-    /// Before the answer to an [`SyncOpening`]: what of events the dialer does not know.
+    /// Events that the dialer lacks, sent before the response to a [`SyncOpening`].
     Told(MissingEvents),
 }
 
-/// What a member knows of events, in short.
+/// Summary of the user events that a member has seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventSummary {
-    /// Its logical time of events.
+    /// Lamport time of the event clock.
     pub events: u64,
-    /// Its logical time of questions.
+    /// Lamport time of the query clock.
     pub questions: u64,
-    /// Events of this time or before are nothing to it.
+    /// Events at or before this time are ignored.
     pub floor: u64,
-    /// Recent events it has: time, and the top of the id.
+    /// Recent events, as Lamport time and ID prefix.
     pub held: Vec<EventMark>,
 }
 
-/// What of events a peer did not know.
+/// User events that a peer lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingEvents {
-    /// Logical time of events here.
+    /// The sender's event clock.
     pub clock: u64,
-    /// Logical time of questions here.
+    /// The sender's query clock.
     pub questions: u64,
-    /// Recent events that it lacks, in order of time.
+    /// The missing recent events, in Lamport order.
     pub events: Vec<Arc<UserEvent>>,
 }
 
@@ -89,64 +89,64 @@ pub struct MissingEvents {
 pub struct SyncOpening {
     /// The dialer's name.
     pub from: NodeName,
-    /// What it speaks.
+    /// The dialer's protocol versions.
     pub versions: Versions,
-    /// Itself, when it is to be let in (again).
+    /// The dialer's own row, if it is joining or rejoining.
     pub own: Option<MemberRow>,
-    /// Fingerprint of its whole table.
+    /// Fingerprint of the dialer's whole table.
     pub root: u64,
-    /// What it knows of events.
+    /// The events that the dialer has seen.
     pub lore: EventSummary,
 }
 
 /// One bucket's members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketDigests {
-    /// Its number.
+    /// Bucket index.
     pub bucket: u8,
-    /// Its members, by name fingerprint.
+    /// Sorted by name fingerprint.
     pub digests: Vec<Digest>,
 }
 
-/// One member in short.
+/// Compact summary of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
-    /// Fingerprint of its name.
+    /// Fingerprint of the name.
     pub name: u64,
-    /// Its incarnation.
+    /// Latest known incarnation.
     pub incarnation: u64,
-    /// Its condition without ages.
+    /// The member's state, without timestamps.
     pub mark: LastingCondition,
-    /// Fingerprint of its profile.
+    /// Fingerprint of the profile.
     pub profile: u32,
 }
 
-/// What lasts of a member's condition: suspicion does not, it ends by itself.
+/// A member's state without suspicion, which is transient.
 ///
-/// Conditions of one incarnation form a lattice (leaving or not, dead or not) that every member climbs the same way,
-/// whatever the order in which claims arrive: left is leaving and dead.
+/// Within one incarnation the states form a lattice (leaving or not, dead or not; left is both), so members converge
+/// whatever the order in which claims arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LastingCondition {
     /// Alive or suspected.
     Here,
-    /// Announced that it goes.
+    /// Announced its intent to leave.
     Leaving,
-    /// It was declared dead without having said that it leaves.
+    /// Declared dead without a leave intent.
     Failed,
-    /// It said that it leaves, and is gone.
+    /// Gone after a leave intent.
     Left,
 }
 
-/// One member in full.
+/// A member's full state, as exchanged in a sync.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRow {
-    /// What it says of itself.
+    /// Name, address, tags and versions.
     pub profile: Arc<Profile>,
-    /// At this incarnation.
+    /// The incarnation that the row describes.
     pub incarnation: u64,
-    /// Its condition.
+    /// The state at that incarnation.
     pub mark: LastingCondition,
-    /// For how long it has been failed or left, in seconds, so that everyone forgets it at about the same time.
+    /// Seconds since it failed or left, so that all members reap it at about the same time.
     pub age: u32,
 }
 
@@ -172,7 +172,7 @@ pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
     Ok(frame)
 }
 
-/// `frame` as bytes.
+/// Encodes `frame` for the wire.
 pub fn encode(frame: &SyncFrame) -> Vec<u8> {
     let mut content = Vec::new();
     codec::encode_compact_into(&mut content, Versions::OURS.min, frame);

@@ -1,5 +1,4 @@
-//! 64-bit fingerprints, the same on every machine: FNV-1a, finished by splitmix64's mixer. Not a defence against chosen
-//! inputs.
+//! Portable 64-bit fingerprints: FNV-1a with splitmix64's finalizer. Not collision-resistant against chosen inputs.
 
 /// Fingerprint of `bytes`.
 pub(super) fn fingerprint(bytes: &[u8]) -> u64 {
@@ -7,7 +6,7 @@ pub(super) fn fingerprint(bytes: &[u8]) -> u64 {
     mix(fnv)
 }
 
-/// A bijection of 64 bits under which each input bit reaches every output bit.
+/// A 64-bit bijection in which each input bit affects every output bit.
 pub(super) fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

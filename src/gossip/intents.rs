@@ -1,4 +1,4 @@
-//! Leaves heard of before, or after, their member is known: news can overtake one another.
+//! Leave and prune intents for members that are not in the table, kept because messages can be reordered.
 
 use crate::model::{Instant, NodeName};
 use std::collections::BTreeMap;
@@ -7,15 +7,15 @@ use std::time::Duration;
 /// How long an intent is kept (Serf's recent intents).
 const MEMORY: Duration = Duration::from_secs(300);
 
-/// Intents kept. At the bound the oldest goes: the next sync tells what it told.
+/// When full, the oldest intent is dropped; the next push/pull makes up for it.
 const MAX_INTENTS: usize = 1024;
 
-/// What was heard of somebody unknown.
+/// An intent received for an unknown member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RecentIntent {
-    /// It leaves or has left.
+    /// The member is leaving or has left.
     Leaves,
-    /// It is to be forgotten.
+    /// The member was pruned.
     Pruned,
 }
 
@@ -45,7 +45,7 @@ impl Intents {
         intent.until = now + MEMORY;
     }
 
-    /// What was heard of this member at this incarnation or a later one.
+    /// The intent recorded for this member at this incarnation or a later one.
     pub fn recall(&self, now: Instant, name: &NodeName, incarnation: u64) -> Option<RecentIntent> {
         let intent = self.by_name.get(name)?;
         (intent.until > now && intent.incarnation >= incarnation).then_some(intent.heard)

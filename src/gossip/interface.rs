@@ -1,4 +1,4 @@
-//! What goes into the machine and what comes out.
+//! Inputs and outputs of the gossip state machine.
 
 use super::member::{IdentityConflict, MemberEvent, Tags};
 use super::question::{Question, QuestionReply, QuestionResult, QuestionSpec};
@@ -10,172 +10,172 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Logical times.
+/// The Lamport clocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Clocks {
     /// The clock of user events.
     pub events: u64,
-    /// The clock of questions.
+    /// The clock of queries.
     pub questions: u64,
 }
 
-/// Whether a node that starts is known to the pool it looks for.
+/// Whether a starting node was a member of the pool before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RejoinKind {
-    /// It comes to a pool for the first time, or has left it in order: what was fired before is nothing to it.
+    /// First join, or after a graceful leave: earlier events are not delivered.
     New,
-    /// It was a member in an earlier life: what was fired since is told to it, and nothing it was told of before.
+    /// A restart: events fired in the meantime are delivered, and none is delivered twice.
     Back,
 }
 
-/// What a machine is made of.
+/// Configuration of a [`super::Gossip`].
 #[derive(Debug, Clone)]
 pub struct GossipSetup {
-    /// Our name, unique in the pool.
+    /// The local node's name, unique in the pool.
     pub name: NodeName,
-    /// Where others reach us, UDP and TCP.
+    /// Advertised address, for UDP and TCP.
     pub addr: SocketAddr,
-    /// Our tags.
+    /// The local node's initial tags.
     pub tags: Tags,
-    /// Where our incarnation starts: above whatever an earlier life of this node has used.
+    /// Initial incarnation. Must exceed any that this node used before a restart.
     pub incarnation: u64,
-    /// Up to which logical times an earlier life of this node was told of events and questions: ours go on from there.
+    /// Lamport times of the last events and queries delivered before a restart. The clocks resume from them.
     pub clocks: Clocks,
     /// See [`RejoinKind`].
     pub homecoming: RejoinKind,
-    /// Members of another datacenter (tag `dc`) are refused. `None` lets everybody in (WAN).
+    /// Members of another datacenter (tag `dc`) are rejected. `None` admits all (WAN).
     pub datacenter: Option<Datacenter>,
     /// SWIM's and Lifeguard's parameters.
     pub tuning: GossipTuning,
-    /// Failed members are forgotten after this long (72 h).
+    /// Failed members are reaped after this long (72 h).
     pub reconnect_timeout: Duration,
-    /// Left members are forgotten after this long (24 h).
+    /// Left members are reaped after this long (24 h).
     pub tombstone_timeout: Duration,
-    /// How long a leaving member waits after its news went out (3 s).
+    /// How long a leaving member waits for its broadcast to propagate (3 s).
     pub leave_propagation: Duration,
-    /// Seed of all the machine's chance.
+    /// Seed of the random number generator.
     pub seed: u64,
 }
 
-/// A stream, named by whoever began it.
+/// Identifies a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StreamId {
-    /// Numbered by the machine.
+    /// Outbound; numbered by the state machine.
     Dialed(u64),
-    /// Numbered by the driver, never twice the same.
+    /// Inbound; numbered by the driver, which never reuses a number.
     Accepted(u64),
 }
 
 /// What can happen on a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamEvent {
-    /// The connection stands.
+    /// The connection is established.
     Opened,
     /// A frame arrived.
     Frame(Bytes),
-    /// It never came to be: the machine at that address says that nobody listens there.
+    /// The remote host refused the connection.
     Refused {
         /// Why, for the operator.
         reason: String,
     },
-    /// It ended, or never came to be.
+    /// The stream ended, or connecting failed.
     Closed {
         /// Why, for the operator.
         reason: String,
     },
 }
 
-/// Whether a forced leave also forgets.
+/// Whether a force-leave also removes the member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Prune {
-    /// It stays listed as left until its tombstone expires.
+    /// The member stays listed as left until its tombstone expires.
     Keep,
-    /// It vanishes from the member lists.
+    /// The member is removed from the member lists.
     Forget,
 }
 
-/// What can happen to the machine.
+/// An input to the state machine.
 #[derive(Debug, Clone)]
 pub enum GossipInput {
     /// A datagram arrived.
     Datagram {
         /// The sender's address.
         from: SocketAddr,
-        /// Its bytes.
+        /// The datagram's payload.
         bytes: Bytes,
     },
     /// Something happened on a stream.
     Stream {
-        /// The stream's number.
+        /// The stream concerned.
         id: StreamId,
         /// What happened to it.
         event: StreamEvent,
     },
-    /// Contact these addresses; answered by [`GossipOutput::Joined`].
+    /// Join through these addresses; answered by [`GossipOutput::Joined`].
     Join {
-        /// Repeated in the answer.
+        /// Echoed in the response.
         ticket: u64,
         /// The addresses to contact.
         addrs: Vec<SocketAddr>,
     },
-    /// These were members in an earlier life: dial them until they are known.
+    /// Members known before a restart: dial them until they are found.
     Remember {
-        /// Where they were.
+        /// Their last known addresses.
         addrs: Vec<SocketAddr>,
     },
-    /// Leave in order; answered by [`GossipOutput::Departed`].
+    /// Leave gracefully; answered by [`GossipOutput::Departed`].
     Leave,
-    /// A failed member is not coming back.
+    /// Mark a failed member as left.
     ForceLeave {
         /// The failed member's name.
         name: NodeName,
         /// See [`Prune`].
         prune: Prune,
     },
-    /// These servers hold their datacenters' names in the WAN pool, also while they are no members.
+    /// Servers that reserve their datacenters' names in the WAN pool, even while they are not members.
     KnownClusters(super::ClustersByServer),
-    /// We have new tags.
+    /// Replace the local tags.
     SetTags {
-        /// All of them.
+        /// The complete new set.
         tags: Tags,
     },
-    /// Fire an event. Its logical time is set here. At most [`super::MAX_SAID`] bytes.
+    /// Fire a user event of at most [`super::MAX_SAID`] bytes. The state machine assigns its Lamport time.
     Fire {
         /// The event to send to all members.
         event: UserEvent,
     },
-    /// Ask everybody; answered by [`GossipOutput::Said`] and [`GossipOutput::Finished`]. At most [`super::MAX_SAID`]
+    /// Start a query; answered by [`GossipOutput::Said`] and [`GossipOutput::Finished`]. At most [`super::MAX_SAID`]
     /// bytes.
     Ask {
-        /// Repeated in the answers.
+        /// Echoed in the responses.
         ticket: u64,
-        /// What names it: random, never twice the same.
+        /// Random, unique query ID.
         id: u128,
-        /// The question, and who is to answer it.
+        /// The query and its filters.
         ask: QuestionSpec,
     },
-    /// What this agent says to a question ([`GossipOutput::Asked`]). An answer has at most [`super::MAX_SAID`] bytes.
+    /// Respond to a query ([`GossipOutput::Asked`]) with at most [`super::MAX_SAID`] bytes.
     Say {
-        /// The question that is answered.
+        /// The query being answered.
         question: Arc<Question>,
-        /// The answer, or that the question arrived.
+        /// The response or acknowledgement.
         word: QuestionReply,
     },
 }
 
-/// What the machine decides.
+/// An action for the driver, or a notification for the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GossipOutput {
     /// Send a datagram.
     Send {
         /// The receiver's address.
         to: SocketAddr,
-        /// Its bytes.
+        /// The encoded datagram.
         bytes: Bytes,
     },
-    /// Connect, and say so or say why not, within [`GossipTuning::tcp_timeout`].
+    /// Connect, and report success or failure within [`GossipTuning::tcp_timeout`].
     Dial {
-        /// Names the stream from now on.
+        /// Identifies the new stream.
         id: StreamId,
         /// The address to connect to.
         to: SocketAddr,
@@ -184,48 +184,47 @@ pub enum GossipOutput {
     StreamSend {
         /// The stream that the frame is written to.
         id: StreamId,
-        /// Its bytes.
+        /// The encoded frame.
         frame: Bytes,
     },
-    /// Flush and close. The machine has forgotten the stream.
+    /// Flush and close. The state machine no longer tracks the stream.
     StreamClose {
         /// The stream to close.
         id: StreamId,
     },
     /// A member changed.
     Event(MemberEvent),
-    /// Somebody was not let in, or claims what is ours.
+    /// A node was rejected for an identity conflict, or claims the local node's identity.
     Conflict(IdentityConflict),
     /// A join is done.
     Joined {
-        /// The ticket that came with the request to join.
+        /// The ticket of the join request.
         ticket: u64,
-        /// How many were contacted.
+        /// Number of addresses contacted successfully.
         contacted: usize,
-        /// Who was not, and why.
+        /// The addresses that failed, with reasons.
         failures: Vec<(SocketAddr, String)>,
     },
-    /// We have left, and everyone had time to hear it.
+    /// The leave is complete and has had time to propagate.
     Departed,
-    /// An event, each at most once, our own too, after those its origin had been told of when it fired it. Whether it
-    /// concerns us is for the agent to find out.
+    /// Delivers a user event, local ones included: at most once, in causal order. The agent applies its filters.
     Fired(Arc<UserEvent>),
-    /// A question, each at most once, our own too: to be answered by [`GossipInput::Say`].
+    /// Delivers a query, local ones included, at most once. Respond with [`GossipInput::Say`].
     Asked(Arc<Question>),
-    /// A member's word to a question of ours.
+    /// A member's response to a local query.
     Said {
-        /// The ticket that came with the question.
+        /// The query's ticket.
         ticket: u64,
         /// The member that answered.
         by: NodeName,
-        /// Its answer, or that it got the question.
+        /// The response or acknowledgement.
         word: QuestionReply,
     },
-    /// Enough members have said their last word to a question of ours, or its time is over.
+    /// A local query has enough final responses, or has timed out.
     Finished {
-        /// The ticket that came with the question.
+        /// The query's ticket.
         ticket: u64,
-        /// How many were asked, and who kept silent.
+        /// How many members were queried, and which did not respond.
         tally: QuestionResult,
     },
 }

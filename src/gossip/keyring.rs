@@ -1,10 +1,10 @@
-//! Gossip keys. A member seals what it says with the first key of its ring, and opens what it hears with any of them.
+//! Gossip encryption keys. A member encrypts with the primary (first) key and decrypts with any installed key.
 //!
-//! So a key is changed while the pool runs: first everybody installs the new one, then everybody uses it, then the old
-//! one is removed. At each moment everybody can open what anybody seals:
+//! A key is rotated online in three steps: install the new key everywhere, make it primary everywhere, then remove the
+//! old one. At every point each member can decrypt all traffic:
 //!
 //! ```text
-//!            n1           n2           seals n1 / n2
+//!            n1           n2           primary n1 / n2
 //! install    [old, new]   [old]        old / old
 //!            [old, new]   [old, new]   old / old
 //! use        [new, old]   [old, new]   new / old
@@ -19,40 +19,40 @@ use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, KeyInit, Nonce};
 use std::fmt;
 use std::sync::Arc;
 
-/// Most keys in a ring: a change of keys needs two, and the answer to a question has room for all.
+/// Maximum keys in a keyring. A rotation needs two; all of them fit in one query response.
 pub const MAX_KEYS: usize = 16;
 
-/// First byte of everything sealed. Datagrams and frames in clear begin with another one.
+/// First byte of every encrypted message. Plaintext datagrams and frames never start with it.
 const SEALED: u8 = 0x5e;
 
 const NONCE: usize = 12;
 const TAG: usize = 16;
 const OVERHEAD: usize = 1 + NONCE + TAG;
 
-/// What keeps two members from ever using one nonce with one key: it is drawn anew for each message.
+/// Generated at random for each message, so that members sharing a key do not reuse a nonce.
 pub type SealNonce = [u8; NONCE];
 
 /// One change of a keyring.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyringChange {
-    /// Opens with this key, too.
+    /// Add a key for decryption.
     Install(GossipKey),
-    /// Seals with it from now on.
+    /// Make a key primary.
     Use(GossipKey),
-    /// Forgets it.
+    /// Remove a key.
     Remove(GossipKey),
 }
 
-/// Why a change of keys was refused, as Consul says it.
+/// Why a keyring change was rejected. The messages follow Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyringError {
-    /// The text is no key.
+    /// The text is not a valid key.
     #[error(transparent)]
     Key(#[from] GossipKeyError),
     /// Only an installed key can be used.
     #[error("Requested key is not in the keyring")]
     Unknown,
-    /// It still seals what this member says.
+    /// The primary key cannot be removed.
     #[error("Removing the primary key is not allowed")]
     Primary,
     /// [`MAX_KEYS`] are installed.
@@ -60,13 +60,13 @@ pub enum KeyringError {
     Full,
 }
 
-/// Why something sealed could not be opened.
+/// Why a message could not be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UnopenedError {
-    /// No key fits, or it was changed on its way.
+    /// No key matches, or the message was altered.
     #[error("No installed keys could decrypt the message")]
     NoKey,
-    /// It is not sealed at all.
+    /// The message is plaintext.
     #[error("Encryption is configured but remote state is not encrypted")]
     Clear,
 }
@@ -89,7 +89,7 @@ impl Cipher {
         }
     }
 
-    /// Encrypts `content` in place and gives its tag.
+    /// Encrypts `content` in place and returns its tag.
     fn encrypt(&self, nonce: &SealNonce, content: &mut [u8]) -> [u8; TAG] {
         let (nonce, mark) = (Nonce::from(*nonce), [SEALED]);
         let tag = match self {
@@ -100,7 +100,7 @@ impl Cipher {
         tag.expect("messages are shorter than the 64 GiB that AES-GCM takes").into()
     }
 
-    /// Decrypts `content` in place if the tag is right.
+    /// Decrypts `content` in place if the tag verifies.
     fn decrypt(&self, nonce: &SealNonce, content: &mut [u8], tag: &[u8; TAG]) -> bool {
         let (nonce, mark, tag) = (Nonce::from(*nonce), [SEALED], (*tag).into());
         match self {
@@ -112,7 +112,7 @@ impl Cipher {
     }
 }
 
-/// A key with its cipher made ready.
+/// A key with its initialized cipher.
 #[derive(Clone)]
 struct InstalledKey {
     key: GossipKey,
@@ -131,7 +131,7 @@ impl fmt::Debug for InstalledKey {
     }
 }
 
-/// The keys of a member, the one that seals first. There is always one.
+/// A member's keys, primary first. Never empty.
 #[derive(Debug, Clone)]
 pub struct Keyring {
     installed: Vec<InstalledKey>,
@@ -143,17 +143,17 @@ impl Keyring {
         Keyring { installed: vec![InstalledKey::new(primary)] }
     }
 
-    /// The key that seals.
+    /// The key used for encryption.
     pub fn primary(&self) -> &GossipKey {
         &self.installed[0].key
     }
 
-    /// All keys, the one that seals first.
+    /// All keys, primary first.
     pub fn keys(&self) -> impl Iterator<Item = &GossipKey> {
         self.installed.iter().map(|installed| &installed.key)
     }
 
-    /// Makes one change.
+    /// Applies one change.
     pub fn change(&mut self, change: KeyringChange) -> Result<(), KeyringError> {
         match change {
             KeyringChange::Install(key) => self.install(key),
@@ -162,7 +162,7 @@ impl Keyring {
         }
     }
 
-    /// Adds a key that opens but does not seal yet. One that is there already changes nothing.
+    /// Adds a key for decryption. Does nothing if it is already installed.
     pub fn install(&mut self, key: GossipKey) -> Result<(), KeyringError> {
         if self.keys().any(|known| *known == key) {
             return Ok(());
@@ -174,14 +174,14 @@ impl Keyring {
         Ok(())
     }
 
-    /// Seals with `key` from now on.
+    /// Encrypts with `key` from now on.
     pub fn make_primary(&mut self, key: &GossipKey) -> Result<(), KeyringError> {
         let place = self.keys().position(|known| known == key).ok_or(KeyringError::Unknown)?;
         self.installed[..=place].rotate_right(1);
         Ok(())
     }
 
-    /// Opens nothing with `key` any more. One that is not there changes nothing.
+    /// Removes `key`. Does nothing if it is not installed.
     pub fn remove(&mut self, key: &GossipKey) -> Result<(), KeyringError> {
         if self.primary() == key {
             return Err(KeyringError::Primary);
@@ -190,7 +190,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// `content`, readable only with the primary key: a mark, the nonce, the ciphertext, its tag.
+    /// Encrypts `content` with the primary key. Layout: marker, nonce, ciphertext, tag.
     pub fn seal(&self, nonce: &SealNonce, content: &[u8]) -> Vec<u8> {
         let mut sealed = Vec::with_capacity(content.len() + OVERHEAD);
         sealed.push(SEALED);
@@ -201,7 +201,7 @@ impl Keyring {
         sealed
     }
 
-    /// What was sealed with any of the keys.
+    /// Decrypts a message with whichever installed key matches.
     pub fn open(&self, sealed: &[u8]) -> Result<Vec<u8>, UnopenedError> {
         if !is_sealed(sealed) {
             return Err(UnopenedError::Clear);
@@ -209,13 +209,13 @@ impl Keyring {
         let (nonce, rest) = sealed[1..].split_first_chunk::<NONCE>().ok_or(UnopenedError::NoKey)?;
         let (ciphertext, tag) = rest.split_last_chunk::<TAG>().ok_or(UnopenedError::NoKey)?;
         let mut content = ciphertext.to_vec();
-        // A wrong key is found out by the tag, before anything is decrypted.
+        // A wrong key fails the tag check before anything is decrypted.
         let opens = |installed: &InstalledKey| installed.cipher.decrypt(nonce, &mut content, tag);
         if self.installed.iter().any(opens) { Ok(content) } else { Err(UnopenedError::NoKey) }
     }
 }
 
-/// Whether this was sealed by somebody.
+/// Whether `bytes` starts with the marker of an encrypted message.
 pub fn is_sealed(bytes: &[u8]) -> bool {
     bytes.first() == Some(&SEALED)
 }

@@ -1,6 +1,6 @@
-//! Logical time (Lamport 1978): whoever fires after it heard bears a later time than what it heard.
+//! Lamport clocks (Lamport 1978): an event gets a later time than every event its origin has seen.
 
-/// Latest time believed. Clocks count up from zero, one event at a time, so a later one is a lie.
+/// Highest time accepted. Clocks advance by one per event, so a higher one is bogus.
 pub const MAX_LAMPORT: u64 = 1 << 48;
 
 /// One member's logical clock.
@@ -10,24 +10,24 @@ pub(super) struct Lamport {
 }
 
 impl Lamport {
-    /// One that goes on from where it was.
+    /// Resumes from `last`.
     pub fn of(last: u64) -> Lamport {
         Lamport { last: last.min(MAX_LAMPORT) }
     }
 
-    /// The latest time fired or heard.
+    /// The latest time issued or witnessed.
     pub fn last(self) -> u64 {
         self.last
     }
 
-    /// The time of something new.
+    /// Advances the clock and returns the time for a new event.
     pub fn tick(&mut self) -> u64 {
-        // At the end of the range all are of one time: order is lost then, and nothing else.
+        // Saturates: at the end of the range only ordering is lost.
         self.last = (self.last + 1).min(MAX_LAMPORT);
         self.last
     }
 
-    /// Something of this time was heard.
+    /// Advances the clock to a time seen in a message.
     pub fn witness(&mut self, at: u64) {
         self.last = self.last.max(at.min(MAX_LAMPORT));
     }

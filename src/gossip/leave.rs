@@ -1,5 +1,5 @@
-//! Leaving in order: first the intent, so that a death on the way counts as having left; then the departure itself;
-//! then time for both to reach everyone.
+//! Graceful leave: broadcast the intent, so that a crash from then on counts as a leave; broadcast the departure; then
+//! wait for both to propagate.
 
 use super::machine::{Gossip, GossipOutput};
 use super::member::EventKind;
@@ -8,26 +8,26 @@ use super::table::{LeaveIntent, Liveness, SlotId};
 use crate::model::Instant;
 use std::time::Duration;
 
-/// How long each piece of news may take to be sent often enough (Serf's broadcast timeout).
+/// Time limit for the retransmissions of each leave message (Serf's broadcast timeout).
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far we have gone.
+/// Stage of a graceful leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LeaveProgress {
-    /// Not at all.
+    /// Not leaving.
     Member,
-    /// The intent is being told.
+    /// Broadcasting the intent.
     Announcing { until: Instant },
-    /// The departure is being told.
+    /// Broadcasting the departure.
     Going { until: Instant },
-    /// It travels on.
+    /// Waiting for propagation.
     Settling { until: Instant },
-    /// The pool was told: the agent may stop.
+    /// Done: the agent may stop.
     Gone,
 }
 
 impl LeaveProgress {
-    /// Whether we still probe, sync and speak up for ourselves.
+    /// Whether the node still probes, syncs and refutes.
     pub fn takes_part(self) -> bool {
         self == LeaveProgress::Member
     }
@@ -67,7 +67,7 @@ impl Gossip {
         self.broadcast_claim(now, Claim { kind, by: about.clone(), about, incarnation });
     }
 
-    /// Moves on as far as the news is out or its time is over.
+    /// Advances to the next stage once the broadcast has finished or timed out.
     pub(super) fn departure_due(&mut self, now: Instant) {
         while self.depart_further(now) == Moved::On {}
     }

@@ -1,4 +1,4 @@
-//! The machine: what goes in, what comes out, and which timer does what.
+//! The gossip state machine: dispatch of inputs and timers.
 
 use super::awareness::Awareness;
 use super::broadcasts::Broadcasts;
@@ -31,32 +31,32 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the dead are looked through for those to forget (Serf's reap interval).
+/// How often expired dead members are reaped (Serf's reap interval).
 const REAP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A failed or remembered member is dialled about every so many probe intervals.
+/// Approximate time between dials of a failed or remembered member, in probe intervals.
 const RECONNECT_PROBES: u32 = 10;
 
-/// When the recurring duties fall due.
+/// Deadlines of the periodic tasks.
 #[derive(Debug)]
 pub(super) struct GossipTimers {
     pub probe: Instant,
-    /// Set while there is something to tell.
+    /// Next gossip round; set while broadcasts are queued.
     pub spread: Option<Instant>,
-    /// The earliest time for the next round of telling.
+    /// Earliest time for the next gossip round.
     pub spread_again: Instant,
-    /// Set while somebody has failed a short time ago.
+    /// Set while there are recently failed members.
     pub ask_the_dead: Option<Instant>,
-    /// Set while a change of the table waits to be compared.
+    /// Set while a sync is scheduled after a table change.
     pub compare: Option<Instant>,
     pub sync: Instant,
     pub reconnect: Instant,
     pub reap: Instant,
-    /// When the last stall was noticed. An overdue timer must not have it counted again for each datagram.
+    /// When the last stall was detected, so that an overdue timer does not count it again for each datagram.
     pub stall_noticed: Instant,
 }
 
-/// One member's view of its pool and its part in keeping it. Nothing in it knows whether there is another pool.
+/// One member's gossip state machine for a single pool.
 #[derive(Debug)]
 pub struct Gossip {
     pub(super) setup: GossipSetup,
@@ -64,23 +64,23 @@ pub struct Gossip {
     pub(super) table: MemberTable,
     pub(super) awareness: Awareness,
     pub(super) broadcasts: Broadcasts,
-    /// Events and questions on their way through us.
+    /// Broadcast queue for user events and queries.
     pub(super) event_broadcasts: Broadcasts,
     pub(super) event_clock: Lamport,
     pub(super) query_clock: Lamport,
     pub(super) events: RecentEvents<ReceivedEvent>,
     pub(super) questions: RecentEvents<()>,
-    /// Events that wait for their turn.
+    /// Events waiting for causal delivery.
     pub(super) order: CausalOrder,
     pub(super) asked: OwnQueries,
     pub(super) vivaldi: Vivaldi,
-    /// Where members lie, by name fingerprint.
+    /// Members' network coordinates, by name fingerprint.
     pub(super) positions: BTreeMap<u64, Coordinate>,
     pub(super) prober: Prober,
     pub(super) relays: Relays,
     /// Running suspicions by deadline.
     pub(super) suspicions: BTreeSet<(Instant, SlotId)>,
-    /// Failed members that are still told news, and until when.
+    /// Failed members that still receive gossip, and until when.
     pub(super) recent: Vec<(Instant, SlotId)>,
     pub(super) syncs: Syncs,
     pub(super) rejoin: Rejoin,
@@ -90,14 +90,14 @@ pub struct Gossip {
     pub(super) departure: LeaveProgress,
     pub(super) reply_limit: ReplyLimit,
     pub(super) timers: GossipTimers,
-    /// What of [`MemberTable::lasting`] a comparison is planned or made for.
+    /// The value of [`MemberTable::lasting`] for which a sync was last scheduled.
     pub(super) compared: u64,
     pub(super) stats: Stats,
     pub(super) outputs: VecDeque<GossipOutput>,
 }
 
 impl Gossip {
-    /// A pool of one.
+    /// Creates a pool that contains only the local node.
     pub fn new(now: Instant, setup: GossipSetup) -> Gossip {
         let told = match setup.homecoming {
             RejoinKind::Back => setup.clocks,
@@ -114,7 +114,7 @@ impl Gossip {
             ask_the_dead: None,
             compare: None,
             sync: stagger(&mut rng, setup.tuning.push_pull_interval),
-            // Soon after the start: a node that comes back finds its pool at once.
+            // Early, so that a restarted node finds its pool quickly.
             reconnect: stagger(&mut rng, setup.tuning.probe_interval),
             reap: stagger(&mut rng, REAP_INTERVAL),
         };
@@ -151,8 +151,8 @@ impl Gossip {
         }
     }
 
-    /// Takes these for live members without a word to anybody: how simulations and benchmarks start from a pool that
-    /// has formed. Whoever is known already, or breaks the pool's rules, is left out.
+    /// Adds live members without sending anything, so that simulations and benchmarks can start from a formed pool.
+    /// Skips members that are already known or would be rejected.
     pub fn acquaint(&mut self, now: Instant, members: impl IntoIterator<Item = (Arc<Profile>, u64)>) {
         for (profile, incarnation) in members {
             if self.table.find(&profile.name).is_none() && self.vet(&profile).is_ok() {
@@ -163,7 +163,7 @@ impl Gossip {
         self.compared = self.table.lasting();
     }
 
-    /// Everybody known, ourselves included, in no useful order.
+    /// All known members, including the local node, in unspecified order.
     pub fn members(&self) -> impl Iterator<Item = Member> {
         self.table.iter().map(|slot| slot.member())
     }
@@ -215,7 +215,7 @@ impl Gossip {
         match packet::decode(bytes) {
             Err(_counted) => self.stats.malformed += 1,
             Ok(mut packet) => {
-                // What came together is told in the order of its logical time; the sort keeps the order of the rest.
+                // Handle the events of one packet in Lamport order. The sort is stable for the other messages.
                 packet.rumors.sort_by_key(packet::Rumor::lamport);
                 // Rumors first: a ping that carries a suspicion of us is answered by the ack and the refutation
                 // together.
@@ -244,8 +244,8 @@ impl Gossip {
         }
     }
 
-    /// If we are called much later than we asked, this process stood still (stopped, starved, frozen): others had no
-    /// chance to be heard, so no deadline that passed meanwhile may count against them.
+    /// Detects a local stall (stopped, starved or frozen process) from a very late wake-up. Peers could not be heard
+    /// during it, so deadlines that passed meanwhile must not count against them.
     fn notice_stall(&mut self, now: Instant) {
         let Some(due) = self.poll_timeout() else { return };
         let stall = now.since(due.at.max(self.timers.stall_noticed));
@@ -333,8 +333,7 @@ impl Machine for Gossip {
             GossipInput::Say { question, word } => self.say(&question, word),
         }
         self.finish_queries(now);
-        // What was heard may have ended the wait (nobody is left to tell): that is an effect of the input, not of
-        // whatever timer comes next.
+        // The input may have ended the wait (no peers left), so advance the leave now and not on the next timer.
         self.departure_due(now);
         self.answer_waiting(now);
         self.notice_change(now);

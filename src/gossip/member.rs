@@ -1,4 +1,4 @@
-//! Who is in the pool, as the rest of the agent sees it.
+//! Pool members, as exposed to the rest of the agent.
 
 use crate::model::{Datacenter, NodeId, NodeName};
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Most bytes of tags a member may have, keys and values together: with its name they must fit in one datagram.
+/// Maximum total size of a member's tag keys and values. With its name they must fit in one datagram.
 pub const MAX_TAG_BYTES: usize = 640;
 
 /// Key/value pairs of a member (`role`, `dc`, `id`, `port`, ...), gossiped with it. At most [`MAX_TAG_BYTES`].
@@ -15,7 +15,7 @@ pub const MAX_TAG_BYTES: usize = 640;
 #[serde(try_from = "BTreeMap<String, String>", into = "BTreeMap<String, String>")]
 pub struct Tags(BTreeMap<String, String>);
 
-/// Too many bytes of tags.
+/// The tags exceed [`MAX_TAG_BYTES`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("tags take {bytes} bytes, keys and values together; the limit is {MAX_TAG_BYTES}")]
 pub struct TagsError {
@@ -24,13 +24,13 @@ pub struct TagsError {
 }
 
 impl Tags {
-    /// Takes the pairs if they are short enough.
+    /// Validates the total size of `pairs`.
     pub fn parse(pairs: BTreeMap<String, String>) -> Result<Tags, TagsError> {
         let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > MAX_TAG_BYTES { Err(TagsError { bytes }) } else { Ok(Tags(pairs)) }
     }
 
-    /// One tag, or nothing.
+    /// The value of a tag, if set.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
     }
@@ -54,38 +54,38 @@ impl From<Tags> for BTreeMap<String, String> {
     }
 }
 
-/// Versions of the gossip protocol a member speaks. Two members understand one another when their ranges meet.
+/// The range of gossip protocol versions that a member supports. Two members are compatible if their ranges overlap.
 ///
-/// A packet that is not understood is dropped whole, with the probe in it, by client agents too. So everything is
-/// written in version `min`, and a release that brings a new message raises `max` alone: the message is sent, with that
-/// version in front, once every member's `max` is as high.
+/// Any agent drops a packet that it cannot decode, including the probe in it. So everything is encoded in version
+/// `min`. A release that adds a message raises only `max`, and sends that message, marked with its version, once every
+/// member's `max` allows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
-    /// Oldest understood.
+    /// Oldest supported version.
     pub min: u8,
-    /// Newest understood.
+    /// Newest supported version.
     pub max: u8,
 }
 
 impl Versions {
-    /// What this release speaks. Versions 1 and 2 were in no release.
+    /// The versions of this release. Versions 1 and 2 were never released.
     pub const OURS: Versions = Versions { min: 3, max: 4 };
     /// The first version that reads datagrams with a checksum. It changes only the envelope: the content stays at 3.
     pub const CHECKSUMS: u8 = 4;
 
-    /// The newest version both sides speak, if there is one.
+    /// The newest version that both sides support, if any.
     pub fn newest_shared(self, other: Versions) -> Option<u8> {
         let version = self.max.min(other.max);
         (version >= self.min && version >= other.min).then_some(version)
     }
 }
 
-/// What a member says of itself: only it may change this, under a higher incarnation.
+/// A member's self-description. Only the member may change it, with a higher incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     /// Unique in the pool.
     pub name: NodeName,
-    /// Where its gossip is reached, UDP and TCP.
+    /// Gossip address, for UDP and TCP.
     pub addr: SocketAddr,
     /// See [`Tags`].
     pub tags: Tags,
@@ -104,26 +104,25 @@ impl Profile {
         Datacenter::parse(self.tags.get("dc")?).ok()
     }
 
-    /// Whether both speak from one place: two living processes cannot share an address, so the later one has followed
-    /// the earlier.
+    /// Whether both have the same address. Two live processes cannot share one, so the later has replaced the earlier.
     pub fn same_place(&self, other: &Profile) -> bool {
         self.name == other.name && self.addr == other.addr
     }
 }
 
-/// What a member is to its pool. The numbers are Consul's (`Status` in `/v1/agent/members`).
+/// A member's status. The numbers are Consul's (`Status` in `/v1/agent/members`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum MemberStatus {
-    /// Nothing is known of it.
+    /// Unknown.
     None = 0,
-    /// It answers, or is only suspected not to.
+    /// Alive, possibly suspected.
     Alive = 1,
-    /// It announced that it goes.
+    /// Announced its intent to leave.
     Leaving = 2,
-    /// It went in order, or an operator declared it gone.
+    /// Left gracefully, or by force-leave.
     Left = 3,
-    /// It was found dead.
+    /// Declared dead by the failure detector.
     Failed = 4,
 }
 
@@ -134,7 +133,7 @@ impl MemberStatus {
     }
 }
 
-/// Consul's word, as `members` prints it.
+/// Consul's name for the status, as `members` prints it.
 impl fmt::Display for MemberStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -147,25 +146,25 @@ impl fmt::Display for MemberStatus {
     }
 }
 
-/// Whether a member that counts as alive answers.
+/// Whether a member is under suspicion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Doubt {
-    /// Nobody doubts it (or it is known to be gone).
+    /// Not suspected, or already dead.
     Trusted,
-    /// Somebody could not reach it; it may still refute.
+    /// Failed a probe, and may still refute.
     Suspected,
 }
 
 /// One member as this agent knows it. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// What it says of itself.
+    /// Name, address, tags and versions.
     pub profile: Arc<Profile>,
-    /// What it is to the pool.
+    /// Status in the pool.
     pub status: MemberStatus,
     /// Whether it is suspected.
     pub doubt: Doubt,
-    /// Its own count of how often it had to speak up for itself.
+    /// SWIM incarnation number. Only the member itself raises it.
     pub incarnation: u64,
 }
 
@@ -175,17 +174,17 @@ impl Member {
         &self.profile.name
     }
 
-    /// Where its gossip is reached.
+    /// The member's gossip address.
     pub fn addr(&self) -> SocketAddr {
         self.profile.addr
     }
 
-    /// Its tags.
+    /// The member's tags.
     pub fn tags(&self) -> &Tags {
         &self.profile.tags
     }
 
-    /// One tag, or nothing.
+    /// The value of a tag, if set.
     pub fn tag(&self, key: &str) -> Option<&str> {
         self.profile.tags.get(key)
     }
@@ -194,32 +193,33 @@ impl Member {
 /// Something changed in the pool, as seen by this agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberEvent {
-    /// What became of the member.
+    /// The kind of change.
     pub kind: EventKind,
-    /// The member after it happened.
+    /// The member after the change.
     pub member: Member,
-    /// Whose word it rests on: accusers of a failed member, who forced a leave; empty when the member spoke for itself.
+    /// The accusers of a failed member, or the node that forced a leave. Empty if the member reported the change
+    /// itself.
     pub by: Vec<NodeName>,
 }
 
-/// What can happen to a member.
+/// Kinds of membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventKind {
-    /// It is alive, and was unknown, failed or left before.
+    /// Alive after being unknown, failed or left.
     Joined,
-    /// Its tags or address changed, or it revoked a leave.
+    /// Changed its tags or address, or revoked a leave.
     Updated,
-    /// It announced that it goes.
+    /// Announced its intent to leave.
     Leaving,
-    /// It left in order.
+    /// Left gracefully.
     Left,
-    /// It was found dead.
+    /// Declared dead.
     Failed,
-    /// It was failed or left for so long, or pruned, that it is forgotten.
+    /// Removed from the table, on expiry or by pruning.
     Reaped,
 }
 
-/// Two processes claim what must be unique. The older one stays; the newcomer is not let in.
+/// Two processes claim one identity. The existing member stays and the newcomer is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityConflict {
     /// One name, two processes.
@@ -228,11 +228,11 @@ pub enum IdentityConflict {
          if both are to live, give one of them another name"
     )]
     Name {
-        /// The name.
+        /// The contested name.
         name: NodeName,
         /// The address known first.
         holder: SocketAddr,
-        /// The address that is refused.
+        /// The rejected address.
         claimant: SocketAddr,
     },
     /// Two clusters have one datacenter name.
@@ -251,77 +251,77 @@ pub enum IdentityConflict {
         "Member '{claimant}' has conflicting node ID '{id}' with member '{holder}': remove node-id from one data directory and restart it"
     )]
     Id {
-        /// The id.
+        /// The contested ID.
         id: NodeId,
         /// The name known first.
         holder: NodeName,
-        /// The name that is refused.
+        /// The rejected name.
         claimant: NodeName,
     },
 }
 
 impl IdentityConflict {
-    /// Whether a refusal that another member told is about a name that is taken.
+    /// Whether a rejection received from another member reports a name conflict.
     pub fn is_of_a_name(reason: &str) -> bool {
         reason.contains("node name ") && reason.contains(" is taken: ")
     }
 }
 
-/// Why a member is not let in.
+/// Why a member is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JoinRefusal {
-    /// A client agent met the WAN pool.
+    /// A client agent contacted the WAN pool.
     #[error("Member '{name}' is not a server: a client agent cannot be in the WAN pool")]
     NoServer {
         /// The client agent.
         name: NodeName,
     },
-    /// A member of the WAN pool called a server's LAN port.
+    /// A member of the WAN pool contacted a server's LAN port.
     #[error("this is the LAN port of server '{name}': its WAN port is {wan_port}")]
     LanPort {
-        /// The server that was called.
+        /// The server that was contacted.
         name: NodeName,
         /// Its `ports.serf_wan`.
         wan_port: String,
     },
-    /// A member of a LAN pool called a WAN port.
+    /// A member of a LAN pool contacted a WAN port.
     #[error("Member '{name}' called a WAN port to join its LAN pool: use the LAN port, or join with -wan")]
     WanPort {
         /// The caller.
         name: NodeName,
     },
-    /// It belongs to another datacenter.
+    /// The member belongs to another datacenter.
     #[error("Member '{name}' part of wrong datacenter '{datacenter}'")]
     Datacenter {
-        /// The member that was refused.
+        /// The rejected member.
         name: NodeName,
-        /// Its datacenter, as it says.
+        /// The datacenter that it advertises.
         datacenter: String,
     },
-    /// Its protocol versions and ours do not meet.
+    /// No protocol version in common.
     #[error("Member '{name}' speaks gossip versions {min} to {max}, this agent {} to {}", Versions::OURS.min, Versions::OURS.max)]
     Versions {
-        /// The member that was refused.
+        /// The rejected member.
         name: NodeName,
-        /// Oldest it speaks.
+        /// Its oldest supported version.
         min: u8,
-        /// Newest it speaks.
+        /// Its newest supported version.
         max: u8,
     },
-    /// It claims an address nobody can be reached at.
+    /// The advertised address is unusable.
     #[error("Member '{name}' gives {addr} as its address, where nobody can be reached")]
     Address {
-        /// The member that was refused.
+        /// The rejected member.
         name: NodeName,
-        /// The address it gives.
+        /// Its advertised address.
         addr: SocketAddr,
     },
-    /// Its address is outside the networks that may join.
+    /// The address is outside the allowed networks.
     #[error("Member '{name}' at {addr} is outside serf_lan_allowed_cidrs, or serf_wan_allowed_cidrs in the WAN pool")]
     NotAllowed {
-        /// The member that was refused.
+        /// The rejected member.
         name: NodeName,
-        /// The address it gives.
+        /// Its advertised address.
         addr: SocketAddr,
     },
     /// See [`IdentityConflict`].

@@ -1,8 +1,7 @@
-//! What news does to the table. Two rules make all members end up with the same table, whatever the order in which news
-//! arrives:
+//! Merges gossip messages into the member table. Two rules make all members converge, whatever the order of arrival:
 //!
-//! 1. A higher incarnation wins. Only the member itself raises its incarnation, to refute what is said of it.
-//! 2. At one incarnation a condition only moves along the arrows:
+//! 1. A higher incarnation wins. Only the member itself raises its incarnation, to refute a claim.
+//! 2. At one incarnation the state only moves along the arrows:
 //!
 //! ```text
 //!    Here ── says that it leaves ──▶ Leaving
@@ -12,11 +11,11 @@
 //!   Failed ── said that it leaves ──▶ Left
 //! ```
 //!
-//! Example: n3 announces at incarnation 7 that it leaves, then stops. One member hears "leaving" and then "failed",
-//! another one hears them the other way round: the first goes Here, Leaving, Left, the second Here, Failed, Left. Both
-//! report that n3 left in order.
+//! Example: n3 announces at incarnation 7 that it leaves, then stops. One member receives "leaving" and then "failed",
+//! another receives them in reverse: the first goes Here, Leaving, Left, the second Here, Failed, Left. Both report
+//! that n3 left gracefully.
 //!
-//! Suspicion is no part of this: it is an opinion that ends by itself, in a refutation or in a declared death.
+//! Suspicion is not part of this lattice: it is transient, and ends in a refutation or a declared death.
 
 use super::frame::LastingCondition;
 use super::intents::RecentIntent;
@@ -33,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Gossip {
-    /// One rumor. `from` is whom to tell if it is stale.
+    /// Handles one gossip message. If it is stale, `from` is sent a correction.
     pub(super) fn handle_rumor(&mut self, now: Instant, rumor: Rumor, from: Option<SocketAddr>) {
         match rumor {
             Rumor::Alive(alive) => {
@@ -47,10 +46,10 @@ impl Gossip {
         }
     }
 
-    /// A member's own word. An error says why the member is not let in.
+    /// Handles an alive message. Fails if the member is rejected.
     pub(super) fn handle_alive(&mut self, now: Instant, alive: Alive, from: Option<SocketAddr>) -> Result<(), JoinRefusal> {
         match self.table.find(&alive.profile.name) {
-            // Our own word came back, or somebody else uses our name.
+            // An echo of our own message, or another node using our name.
             Some(SlotId::SELF) => self.handle_own_alive(now, alive, from),
             Some(id) => {
                 self.vet(&alive.profile)?;
@@ -63,7 +62,7 @@ impl Gossip {
         }
     }
 
-    /// The rules of the pool, apart from what the table says.
+    /// Checks the pool's admission rules, apart from name conflicts.
     pub(super) fn vet(&self, profile: &Profile) -> Result<(), JoinRefusal> {
         self.vet_pool(profile)?;
         let name = || profile.name.clone();
@@ -79,7 +78,7 @@ impl Gossip {
         if profile.addr.port() == 0 || profile.addr.ip().is_unspecified() || profile.addr.ip().is_multicast() {
             return Err(JoinRefusal::Address { name: name(), addr: profile.addr });
         }
-        // A node id belongs to one living name. A dead holder does not keep it: the node may have been renamed.
+        // A node ID is unique among live members. A dead holder loses it: the node may have been renamed.
         match profile.id().and_then(|id| self.table.find_id(id).map(|holder| (id, &self.table[holder]))) {
             Some((id, holder)) if holder.profile.name != profile.name && holder.life != Liveness::Dead => {
                 Err(IdentityConflict::Id { id, holder: holder.profile.name.clone(), claimant: name() }.into())
@@ -90,8 +89,7 @@ impl Gossip {
 
     fn admit(&mut self, now: Instant, alive: Alive) -> Result<(), JoinRefusal> {
         let name = alive.profile.name.clone();
-        // Its leaving or removal may have overtaken its first word on the way here. Without this memory it would be let
-        // in as alive, for good.
+        // A leave or prune may have overtaken the first alive message. Without the intent the member would stay alive.
         let mark = match self.intents.recall(now, &name, alive.incarnation) {
             None => LastingCondition::Here,
             Some(RecentIntent::Leaves) => LastingCondition::Leaving,
@@ -107,7 +105,7 @@ impl Gossip {
         Ok(())
     }
 
-    /// A place for somebody unknown; `None`, counted, if the table has none.
+    /// Allocates a slot for an unknown member. Returns `None`, and counts it, if the table cannot take it.
     pub(super) fn place(
         &mut self,
         profile: Arc<Profile>,
@@ -129,8 +127,7 @@ impl Gossip {
             self.contest(now, id, alive);
             return Err(IdentityConflict::Name { name, holder, claimant }.into());
         }
-        // Nothing new. But one that we hold dead may be alive and not know of it: tell it, so that it refutes with a
-        // higher incarnation.
+        // Stale. But a member that we consider dead may be alive and unaware: notify it, so that it refutes.
         if alive.incarnation <= slot.incarnation {
             if dead {
                 self.contradict(now, &alive.profile);
@@ -138,7 +135,7 @@ impl Gossip {
             return Ok(());
         }
         let old = slot.mark();
-        // Keep the profile we have if it is equal: members share one copy among table, events and broadcasts.
+        // Keep an equal profile: the table, events and broadcasts share one allocation.
         let changed = *slot.profile != *alive.profile;
         let profile = if changed { alive.profile } else { slot.profile.clone() };
         self.revive(now, id, alive.incarnation, profile);
@@ -153,8 +150,8 @@ impl Gossip {
         Ok(())
     }
 
-    /// Whether another process may have the name: its holder has left, is known to be dead ([`super::claimants`]), has
-    /// been failed for long enough, or is the same node (same id) moved to a new address under a higher incarnation.
+    /// Whether another process may take the name: the holder has left, is proven dead ([`super::claimants`]), has been
+    /// failed long enough, or is the same node ID at a new address with a higher incarnation.
     pub(super) fn may_take_over(&self, now: Instant, id: SlotId, alive: &Alive) -> bool {
         let slot = &self.table[id];
         let same_node = alive.profile.id().is_some_and(|node| slot.profile.id() == Some(node));
@@ -190,8 +187,7 @@ impl Gossip {
         self.wake_prober(now);
     }
 
-    /// Somebody we hold dead is said to be alive, but at an incarnation we know to be over: if it lives it must hear,
-    /// to speak up again.
+    /// Handles an outdated alive message for a dead member: sends it our claim, so that it refutes if it is alive.
     pub(super) fn contradict(&mut self, now: Instant, profile: &Profile) {
         if self.reply_limit.allows(now)
             && let Some(opinion) = self.opinion(&profile.name)
@@ -205,8 +201,7 @@ impl Gossip {
             Some(SlotId::SELF) => self.handle_own_claim(now, &claim, from),
             Some(id) => {
                 let slot = &self.table[id];
-                // "Dead" about an incarnation that was refuted meanwhile: the speaker missed the refutation, so it is
-                // sent back to it alone.
+                // The sender missed the refutation of this failure, so send that to it directly.
                 let outlived = claim.kind == ClaimKind::Failed && claim.incarnation < slot.incarnation && slot.life == Liveness::Alive;
                 match from {
                     Some(from) if outlived => self.correct(now, id, from),
@@ -214,7 +209,7 @@ impl Gossip {
                 }
             }
             None => match claim.kind {
-                // Nothing to bury. What a stranger intends is remembered, as its own first word may still be under way.
+                // Unknown member. Only intents are remembered, since its first alive message may still be in flight.
                 ClaimKind::Suspect | ClaimKind::Failed => {}
                 ClaimKind::Leaving | ClaimKind::Left => self.intents.remember(now, &claim.about, claim.incarnation, RecentIntent::Leaves),
                 ClaimKind::Pruned => self.intents.remember(now, &claim.about, claim.incarnation, RecentIntent::Pruned),
@@ -222,7 +217,7 @@ impl Gossip {
         }
     }
 
-    /// A claim about a known member other than ourselves.
+    /// Applies a claim about a known remote member.
     pub(super) fn apply_claim(&mut self, now: Instant, id: SlotId, kind: ClaimKind, incarnation: u64, by: &NodeName) {
         let slot = &self.table[id];
         if incarnation < slot.incarnation {
@@ -232,16 +227,15 @@ impl Gossip {
         if self.table[id].life == Liveness::Dead && incarnation > self.table[id].incarnation {
             if_planted!("ignored-second-death" => if matches!(kind, ClaimKind::Failed) { return });
             match kind {
-                // Who is suspected lived at that incarnation: it came back, and we have missed its word. To call it
-                // dead there would bury a living member everywhere. Its answer to the suspicion, or the next sync,
-                // revives it.
+                // A suspicion implies that the member was alive at that incarnation: we missed its return. Marking it
+                // dead there would spread a false failure. Its refutation, or the next sync, revives it.
                 ClaimKind::Suspect if !is_planted("missed-return") => return,
                 ClaimKind::Suspect | ClaimKind::Failed | ClaimKind::Left | ClaimKind::Pruned => self.raise(now, id, incarnation, by),
-                // `intend` takes the incarnation over.
+                // `intend` adopts the incarnation.
                 ClaimKind::Leaving => {}
             }
         }
-        // Rule 2, row by row. What is at or past the claimed condition already stays as it is.
+        // Rule 2. A member already at or past the claimed state is unchanged.
         match (kind, self.table[id].life) {
             (ClaimKind::Suspect, Liveness::Alive | Liveness::Suspect) => self.suspect(now, id, incarnation, by),
             (ClaimKind::Suspect | ClaimKind::Failed, Liveness::Dead) => {}
@@ -260,8 +254,7 @@ impl Gossip {
         }
     }
 
-    /// The word of somebody who is suspected or counts as dead itself, and was perhaps only cut off from everybody, is
-    /// a suspicion at most.
+    /// Downgrades a failure claim to a suspicion if the accuser is itself suspected or dead: it may just be isolated.
     fn credible(&self, kind: ClaimKind, by: &NodeName) -> ClaimKind {
         if_planted!("trusted-suspect" => return kind);
         let doubted = self.table.find(by).is_some_and(|accuser| self.table[accuser].life != Liveness::Alive);
@@ -271,7 +264,7 @@ impl Gossip {
         }
     }
 
-    /// It died once more, at a later incarnation: only a still later word of its own revives it.
+    /// Records a death at a later incarnation. Only an even later alive message revives the member.
     fn raise(&mut self, now: Instant, id: SlotId, incarnation: u64, by: &NodeName) {
         self.table.change(id, |n| n, |slot| slot.incarnation = incarnation);
         let kind = if self.table[id].intent == LeaveIntent::Leave { ClaimKind::Left } else { ClaimKind::Failed };
@@ -283,7 +276,7 @@ impl Gossip {
         let slot = &self.table[id];
         let mut news = Confirmation::Fresh;
         let suspicion = match &slot.suspicion {
-            // One more accuser shortens the wait (Lifeguard section IV-B); the same one twice does not.
+            // Each distinct accuser shortens the timeout (Lifeguard section IV-B).
             Some(running) if incarnation == slot.incarnation => {
                 let mut running = running.clone();
                 news = running.confirm(now, by);
@@ -303,7 +296,7 @@ impl Gossip {
             id,
             |n| n,
             |slot| {
-                // A higher incarnation began anew, so an announced leave of the one before is void.
+                // A higher incarnation voids the leave intent of the previous one.
                 if incarnation > slot.incarnation {
                     slot.intent = LeaveIntent::Stay;
                 }
@@ -321,13 +314,12 @@ impl Gossip {
         let members = self.table.alive_count();
         let min = shortest(tuning.suspicion_mult, members, tuning.probe_interval);
         let max = min * tuning.suspicion_max_mult.max(1);
-        // Two of the multiplied intervals pass before even the first confirmations can come (Lifeguard section IV-B:
-        // K).
+        // Lifeguard's K (section IV-B): two intervals pass before the first confirmations can arrive.
         let expected = tuning.suspicion_mult.saturating_sub(2) as usize;
         Suspicion::new(now, by.clone(), min, max, expected, members)
     }
 
-    /// It is dead: failed, or left if it said that it would go.
+    /// Marks a member as failed, or as left if it announced a leave.
     pub(super) fn mark_dead(&mut self, now: Instant, id: SlotId, incarnation: u64, intent: LeaveIntent, by: Vec<NodeName>) {
         self.unfile(id);
         let memory = self.memory();
@@ -344,8 +336,7 @@ impl Gossip {
             },
         );
         self.forget_probe_of(now, id);
-        // If it lives it must hear that it counts as dead, and it is on nobody's list of members to gossip with any
-        // more.
+        // Dead members get no regular gossip, but one that is still alive must learn of the claim to refute it.
         self.keep_gossiping_to(now, id);
         self.claimants.recheck(now, &self.table[id].profile.name);
         let about = self.table[id].profile.name.clone();
@@ -358,7 +349,7 @@ impl Gossip {
         self.broadcast_claim(now, Claim { kind, about, incarnation, by: speaker });
     }
 
-    /// It goes: leaving if it is there, left if it is dead.
+    /// Applies a leave intent: a live member becomes leaving, a dead one left.
     fn intend(&mut self, now: Instant, id: SlotId, incarnation: u64, by: &NodeName) {
         let slot = &self.table[id];
         if slot.intent == LeaveIntent::Leave && incarnation == slot.incarnation {
@@ -385,7 +376,7 @@ impl Gossip {
 
     fn prune(&mut self, now: Instant, id: SlotId, by: &NodeName) {
         let (about, incarnation) = (self.table[id].profile.name.clone(), self.table[id].incarnation);
-        // Otherwise the next sync with a member that has not heard yet would bring the row back.
+        // Otherwise the next sync with a member that missed the prune would bring the row back.
         self.intents.remember(now, &about, incarnation, RecentIntent::Pruned);
         self.broadcast_claim(now, Claim { kind: ClaimKind::Pruned, about, incarnation, by: by.clone() });
         if self.table[id].life == Liveness::Dead {
@@ -415,7 +406,7 @@ impl Gossip {
         }
     }
 
-    /// Who is suspected now gets no longer than the shortest suspicion lasts: all that others could confirm is known.
+    /// Cuts a running suspicion to the minimum timeout, since confirmations could add nothing.
     pub(super) fn hasten_suspicion(&mut self, now: Instant, id: SlotId) {
         self.unfile(id);
         let hasten = |slot: &mut super::table::MemberSlot| {
@@ -430,8 +421,7 @@ impl Gossip {
     }
 
     pub(super) fn postpone_suspicions(&mut self, now: Instant, stall: Duration) {
-        // The process stood still: refutations that arrived meanwhile are still to be read, so nobody is declared dead
-        // before them.
+        // After a local stall, refutations may still be unread, so no member is declared dead yet.
         for (_, id) in std::mem::take(&mut self.suspicions) {
             let postpone = |slot: &mut super::table::MemberSlot| {
                 if let Some(suspicion) = &mut slot.suspicion {
@@ -450,7 +440,7 @@ impl Gossip {
         }
     }
 
-    /// Who speaks, unless the member does itself.
+    /// The originator of a claim, unless that is the member itself.
     fn witness(&self, id: SlotId, by: &NodeName) -> Vec<NodeName> {
         if self.table[id].profile.name == *by { Vec::new() } else { vec![by.clone()] }
     }

@@ -1,7 +1,7 @@
-//! Floor 1: who is in the pool and who answers. SWIM (Das et al. 2002) with Lifeguard (Dadgar et al. 2017), as a
-//! machine without IO.
+//! Layer 1: membership and failure detection. SWIM (Das et al. 2002) with Lifeguard (Dadgar et al. 2017), as a sans-IO
+//! state machine.
 //!
-//! [`Gossip`] takes datagrams, stream frames and requests, and says what to send, dial and tell. The driver is
+//! [`Gossip`] consumes datagrams, stream frames and requests, and emits sends, dials and events. The driver is
 //! `agent/gossip/`.
 
 mod awareness;

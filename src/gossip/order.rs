@@ -1,9 +1,8 @@
-//! The order in which events are told: each after those its origin had been told of when it fired it. That is causal
-//! order (Birman, Schiper and Stephenson 1991), and so the order of logical time wherever one event can have led to
-//! another; of two that nobody could connect neither is first.
+//! Causal delivery of user events (Birman, Schiper and Stephenson 1991): an event is delivered after all events that
+//! its origin had delivered when it was fired. Concurrent events have no defined order.
 //!
-//! An event that is here before one it comes after waits for it, for a bounded time, and meanwhile the missing one is
-//! asked for. It travels on at once: only its telling waits.
+//! An event that arrives before one of its dependencies waits for a bounded time while the dependency is fetched. Only
+//! delivery waits: the event is rebroadcast immediately.
 
 use super::machine::{Gossip, GossipOutput};
 use super::recent::EventTime;
@@ -17,49 +16,48 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Events that one event says it comes after. At the bound the earliest are left out, but never the origin's own last:
-/// of those the order is not kept.
+/// Maximum dependencies per event. Beyond it the earliest are omitted and lose their ordering guarantee. The origin's
+/// own previous event is always kept.
 pub const MAX_AFTER: usize = 8;
 
-/// Events that wait at once. At the bound the first in logical time is told before its turn.
+/// Maximum waiting events. When full, the one with the lowest Lamport time is delivered early.
 const MAX_WAITING: usize = 256;
 
-/// How long an event waits for those it comes after, in gossip intervals: 2 s on a LAN. What has not come by then,
-/// after that many attempts to get it, is most likely lost with whoever knew it.
+/// How long an event waits for its dependencies, in gossip intervals (2 s on a LAN). One still missing after that many
+/// fetches was probably lost with the members that had it.
 const TIMEOUT_INTERVALS: u32 = 10;
 
-/// An event in short: its logical time and the top of its id.
+/// Compact reference to an event: its Lamport time and ID prefix.
 pub type EventMark = (u64, u32);
 
-/// An event that waits.
+/// An event with undelivered dependencies.
 #[derive(Debug)]
 struct WaitingEvent {
     event: Arc<UserEvent>,
     until: Instant,
-    /// Who told us of it, until asked for what it comes after.
+    /// The member that sent it. Cleared once it has been asked for the dependencies.
     sender_addr: Option<SocketAddr>,
 }
 
-/// See the module.
+/// Delivery state; see the module documentation.
 #[derive(Debug, Default)]
 pub(super) struct CausalOrder {
     waiting: BTreeMap<EventTime, WaitingEvent>,
-    /// What was told and no other that was told comes after: the next event of ours comes after these, and so after all
-    /// that was told.
+    /// Delivered events on which no other delivered event depends. They are the next local event's dependencies.
     heads: BTreeSet<EventMark>,
-    /// Our last event.
+    /// The last event fired locally.
     own: Option<EventMark>,
-    /// Set while anything waits: when to ask for what is missing.
+    /// When to fetch missing dependencies. Set while any event waits.
     ask_at: Option<Instant>,
 }
 
 impl CausalOrder {
-    /// What an event of this time comes after.
+    /// The dependencies for a new event at Lamport time `at`.
     pub fn before(&self, at: u64) -> Vec<EventMark> {
         self.heads.iter().copied().filter(|head| head.0 < at).collect()
     }
 
-    /// An event of ours is on its way.
+    /// Records a locally fired event.
     pub fn fired(&mut self, own: EventMark) {
         self.own = Some(own);
     }
@@ -68,7 +66,7 @@ impl CausalOrder {
         self.waiting.values().map(|one| one.until).chain(self.ask_at).min()
     }
 
-    /// This process stood still for a while: what has arrived meanwhile is heard before anybody's patience ends.
+    /// Extends the deadlines after a local stall, so that queued input is read before any event times out.
     pub fn postpone(&mut self, now: Instant, stall: Duration) {
         self.waiting.values_mut().for_each(|one| one.until += stall);
         self.ask_at = self.ask_at.map(|at| at.max(now));
@@ -90,7 +88,7 @@ impl CausalOrder {
     }
 }
 
-/// Whether an event whose patience is over is told all the same.
+/// Whether timed-out events are delivered despite missing dependencies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OverdueEvent {
     Waits,
@@ -98,7 +96,7 @@ pub(super) enum OverdueEvent {
 }
 
 impl Gossip {
-    /// An event was taken: it is told in its turn.
+    /// Queues an accepted event for delivery.
     pub(super) fn enqueue_event(&mut self, now: Instant, event: Arc<UserEvent>, sender_addr: Option<SocketAddr>) {
         let until = now + self.setup.tuning.gossip_interval * TIMEOUT_INTERVALS;
         self.order.waiting.insert(event.place(), WaitingEvent { event, until, sender_addr });
@@ -111,8 +109,7 @@ impl Gossip {
         }
     }
 
-    /// Tells whatever waits for nothing any more, in the order of logical time, so that each finds those it comes after
-    /// told.
+    /// Delivers all unblocked events. Lamport order ensures that dependencies go first.
     pub(super) fn deliver_ready(&mut self, now: Instant, overdue: OverdueEvent) {
         let mut next = self.order.waiting.first_key_value().map(|(place, _)| *place);
         while let Some(place) = next {
@@ -141,12 +138,12 @@ impl Gossip {
         }
     }
 
-    /// Whether something it comes after was not told: it waits itself, or has not come.
+    /// Whether a dependency is still waiting or has not arrived.
     fn comes_too_soon(&self, event: &UserEvent) -> bool {
         event.after.iter().any(|before| self.order.is_waiting(*before) || self.misses(*before))
     }
 
-    /// Whether an event was never taken here, and may be.
+    /// Whether an event has not been received and would still be accepted.
     pub(super) fn misses(&self, brief: EventMark) -> bool {
         brief.0 > self.events.floor() && !self.events.of_time(brief.0).any(|(_, heard)| heard.event().brief() == brief)
     }
@@ -163,14 +160,13 @@ impl Gossip {
         self.deliver(place);
     }
 
-    /// Syncs with whoever told us of the first that waits, as it is likely to know what that comes after; then with
-    /// others.
+    /// Syncs with the sender of the first waiting event, which probably has its dependencies; later with other members.
     fn ask_for_missing(&mut self) {
         let sender_addr = self.order.waiting.values_mut().next().and_then(|one| one.sender_addr.take());
         if !self.departure.takes_part() {
             return;
         }
-        // A datagram's source can be forged: none but members are dialled.
+        // A datagram's source can be forged, so only dial members.
         let known = |addr: SocketAddr| self.table.live().iter().copied().find(|id| self.table[*id].profile.addr == addr);
         let peer: Option<SlotId> = sender_addr.and_then(known).or_else(|| self.random_live(1, None).first().copied());
         if let Some(peer) = peer {

@@ -1,4 +1,4 @@
-//! What one datagram says: at most one probe message, then rumors that ride along.
+//! Datagram format: at most one probe message, followed by piggybacked broadcasts (rumors).
 
 use super::envelope::{self, EnvelopeError};
 use super::member::{Profile, Versions};
@@ -11,89 +11,88 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Longest content of a datagram, unpacked.
+/// Maximum decompressed size of a datagram.
 pub const MAX_CONTENT: usize = 64 * 1024;
 
-/// Highest incarnation believed. Members count up from zero one refutation at a time, so a larger one is a lie.
+/// Highest incarnation accepted. Incarnations grow by one per refutation, so a higher one is bogus.
 pub const MAX_INCARNATION: u64 = 1 << 48;
 
-/// Most rumors in one packet: their count is one byte on the wire.
+/// Maximum rumors per packet: the count is one byte on the wire.
 pub const MAX_RUMORS: usize = 250;
 
 /// One datagram's content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Packet {
-    /// The probe message, if it is one.
+    /// The probe message, if any.
     pub head: Option<ProbeMessage>,
-    /// Broadcasts riding along.
+    /// Piggybacked broadcasts.
     pub rumors: Vec<Rumor>,
 }
 
 /// Probing (SWIM section 4.1, nacks from Lifeguard section IV-A). Answers go to the datagram's source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProbeMessage {
-    /// Are you `to`, and there? Answered by an ack.
+    /// Direct probe, answered by an ack.
     Ping {
-        /// Repeated in the ack.
+        /// Echoed in the ack.
         seq: u32,
-        /// Who is meant; anyone else stays silent.
+        /// The intended recipient. Any other node ignores the ping.
         to: NodeName,
-        /// Who asks; it is told what we hold against it.
+        /// The sender. The ack carries any claim against it.
         from: NodeName,
     },
-    /// I am, or the one you asked me to ping is.
+    /// Acknowledges a direct or indirect ping.
     Ack {
-        /// The number of the ping that is answered.
+        /// Sequence number of the ping.
         seq: u32,
     },
-    /// The one you asked me to ping stays silent.
+    /// The target of an indirect ping did not respond.
     Nack {
-        /// The number of the request that asked for the ping.
+        /// Sequence number of the indirect ping request.
         seq: u32,
     },
-    /// Ping `to` for me.
+    /// Requests an indirect ping (SWIM's ping-req).
     AskPing {
-        /// Repeated in the ack or nack.
+        /// Echoed in the ack or nack.
         seq: u32,
         /// The member to ping.
         to: NodeName,
-        /// Its address.
+        /// The target's address.
         addr: SocketAddr,
     },
-    /// I am, and there I lie. Only the one that was pinged says so, so that the time it took is that of one way and
-    /// back.
+    /// An ack with the sender's coordinate. Never relayed, so that it measures a single round trip.
     AckAt {
-        /// The number of the ping that is answered.
+        /// Sequence number of the ping.
         seq: u32,
-        /// Where it lies.
+        /// The sender's network coordinate.
         position: CompactCoordinate,
     },
-    /// A word to a question of yours.
+    /// A response to the recipient's query.
     Say(RelayedReply),
-    /// Pass this word on.
+    /// Asks the recipient to relay a query response.
     Pass {
-        /// The member whose question it answers.
+        /// The originator of the query.
         to: NodeName,
-        /// The answer to pass on.
+        /// The response to relay.
         saying: RelayedReply,
     },
 }
 
-/// One piece of news, mostly about one member.
+/// A broadcast message, usually about one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rumor {
-    /// The member's own word.
+    /// A member's announcement of itself.
     Alive(Alive),
-    /// Somebody's claim about it.
+    /// A claim about a member.
     Claim(Claim),
-    /// Something for everybody.
+    /// A user event.
     Event(Arc<UserEvent>),
-    /// A question to everybody.
+    /// A query.
     Question(Arc<Question>),
 }
 
 impl Rumor {
-    /// Which member it is about, if one.
+    /// The member that it is about, if any.
     pub fn about(&self) -> Option<&NodeName> {
         match self {
             Rumor::Alive(alive) => Some(&alive.profile.name),
@@ -102,7 +101,7 @@ impl Rumor {
         }
     }
 
-    /// Logical time. News of members has none and comes before all that has one.
+    /// Lamport time. Membership messages have none and sort first.
     pub(super) fn lamport(&self) -> u64 {
         match self {
             Rumor::Alive(_) | Rumor::Claim(_) => 0,
@@ -112,10 +111,10 @@ impl Rumor {
     }
 }
 
-/// A member says that it is there, and what it is.
+/// SWIM's alive message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alive {
-    /// What it says of itself.
+    /// Name, address, tags and versions.
     pub profile: Arc<Profile>,
     /// Higher is newer.
     pub incarnation: u64,
@@ -128,49 +127,49 @@ pub struct Claim {
     pub kind: ClaimKind,
     /// The member.
     pub about: NodeName,
-    /// The incarnation it speaks of.
+    /// The incarnation that the claim applies to.
     pub incarnation: u64,
-    /// Who says so.
+    /// The originator of the claim.
     pub by: NodeName,
 }
 
-/// What can be claimed.
+/// Kinds of claim about a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ClaimKind {
-    /// It did not answer a probe.
+    /// It failed a probe.
     Suspect,
-    /// Its suspicion ran out.
+    /// Its suspicion timed out.
     Failed,
-    /// It goes. If it is found dead after that, it has left.
+    /// Leave intent. A later failure counts as a leave.
     Leaving,
-    /// It left in order, or was found dead after it said that it goes.
+    /// It left gracefully, or failed after a leave intent.
     Left,
-    /// An operator had it forgotten.
+    /// An operator pruned it.
     Pruned,
 }
 
-/// Why a datagram or frame was not understood.
+/// Why a datagram or frame could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The outermost layer.
+    /// Invalid envelope.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// The content.
+    /// Invalid content.
     #[error(transparent)]
     Content(#[from] codec::CodecError),
-    /// Of a version that is understood no more: its bytes may read as something else.
+    /// The protocol version is no longer supported; its bytes could be misread.
     #[error("gossip version {found} is no longer understood: the oldest is {}", Versions::OURS.min)]
     Retired {
-        /// The version.
+        /// The version received.
         found: u8,
     },
-    /// A number no member reaches.
+    /// An implausibly high number.
     #[error("incarnation {0} is beyond {MAX_INCARNATION}")]
     Incarnation(u64),
 }
 
-/// Reads one datagram. Never panics and never allocates more than [`MAX_CONTENT`] and a multiple of what is really
-/// there.
+/// Decodes one datagram. Never panics and never allocates more than [`MAX_CONTENT`] and a multiple of the actual
+/// content.
 pub fn decode(datagram: &[u8]) -> Result<Packet, DecodeError> {
     let wrapped = envelope::verify_checksum(datagram)?;
     let packet = envelope::unwrap(wrapped, MAX_CONTENT, |content| read::<Packet>("gossip packet", content))??;
@@ -184,7 +183,7 @@ pub fn decode(datagram: &[u8]) -> Result<Packet, DecodeError> {
     Ok(packet)
 }
 
-/// Reads a packet or frame of a version that is understood.
+/// Decodes a packet or frame, rejecting unsupported versions.
 pub(super) fn read<T: DeserializeOwned>(what: &'static str, content: &[u8]) -> Result<T, DecodeError> {
     match content.first() {
         Some(&found) if found < Versions::OURS.min => Err(DecodeError::Retired { found }),
@@ -196,14 +195,14 @@ pub(super) fn check_incarnation(incarnation: u64) -> Result<(), DecodeError> {
     if incarnation > MAX_INCARNATION { Err(DecodeError::Incarnation(incarnation)) } else { Ok(()) }
 }
 
-/// One rumor as it stands in a packet, so that it is encoded once however often it is sent.
+/// Encodes a rumor once, for reuse in every retransmission.
 pub(super) fn encode_rumor(rumor: &Rumor) -> Arc<[u8]> {
     let mut bytes = Vec::new();
     codec::encode_compact_into(&mut bytes, 0, rumor);
     Arc::from(&bytes[1..])
 }
 
-/// A packet in the making: head, then encoded rumors.
+/// Builds a packet from a head and encoded rumors.
 #[derive(Debug)]
 pub(super) struct PacketBuilder {
     content: Vec<u8>,
@@ -236,7 +235,7 @@ impl PacketBuilder {
         usize::from(self.content[self.count_at])
     }
 
-    /// Whether nothing is in it yet.
+    /// Whether the packet is still empty.
     pub fn is_bare(&self) -> bool {
         self.headless == Headless::Yes && self.rumors() == 0
     }
@@ -253,7 +252,7 @@ impl PacketBuilder {
     }
 }
 
-/// `packet` as a datagram.
+/// Encodes `packet` as a datagram.
 ///
 /// # Panics
 /// If it holds more than [`MAX_RUMORS`].

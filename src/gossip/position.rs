@@ -1,4 +1,4 @@
-//! Coordinates in probe acks: every round trip that is measured anyway tells us where we lie.
+//! Network coordinates in probe acks: each probe's round-trip time updates the local coordinate.
 
 use super::machine::Gossip;
 use super::table::{SlotId, name_hash};
@@ -7,12 +7,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A coordinate as an ack carries it: vector, error, adjustment, height. Single precision is exact to a nanosecond at
-/// 10 ms.
+/// Wire form of a coordinate: vector, error, adjustment, height. Single precision is exact to a nanosecond at 10 ms.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct CompactCoordinate([f32; DIMENSIONS + 3]);
 
-/// Bit for bit: what is no number equals itself too.
+/// Bitwise, so that NaN equals itself.
 impl PartialEq for CompactCoordinate {
     fn eq(&self, other: &CompactCoordinate) -> bool {
         self.0.map(f32::to_bits) == other.0.map(f32::to_bits)
@@ -37,7 +36,7 @@ impl From<&CompactCoordinate> for Coordinate {
 }
 
 impl Gossip {
-    /// A member answered a probe of ours directly, after `rtt`, and said where it lies.
+    /// Updates the local coordinate from a direct ack that took `rtt`.
     pub(super) fn learn_position(&mut self, of: SlotId, position: &CompactCoordinate, rtt: Duration) {
         let coordinate = Coordinate::from(position);
         let name = self.table[of].name_hash;
@@ -48,19 +47,19 @@ impl Gossip {
         }
     }
 
-    /// A member is forgotten, and so is where it lay.
+    /// Drops the coordinate of a removed member.
     pub(super) fn forget_position(&mut self, of: SlotId) {
         let name = self.table[of].name_hash;
         self.positions.remove(&name);
         self.vivaldi.forget(name);
     }
 
-    /// Where we lie.
+    /// The local network coordinate.
     pub fn coordinate(&self) -> Coordinate {
         self.vivaldi.own()
     }
 
-    /// Where the members that were probed lie, and we, as far as this member heard.
+    /// The last known coordinates of the local node and of the members that it has probed.
     pub fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
         let of = |slot: &super::table::MemberSlot| Some((slot.profile.name.clone(), *self.positions.get(&slot.name_hash)?));
         let own = (self.setup.name.clone(), self.vivaldi.own());

@@ -1,5 +1,5 @@
-//! Failure detection (SWIM section 4): one member is probed an interval, directly, then through others and over TCP,
-//! then suspected.
+//! Failure detection (SWIM section 4). Each interval one member is probed: directly, then indirectly and over TCP. If
+//! all fail it is suspected.
 
 use super::machine::{Gossip, StreamId};
 use super::packet::{ClaimKind, ProbeMessage};
@@ -9,29 +9,27 @@ use crate::model::Instant;
 use rand::seq::SliceRandom;
 use std::net::SocketAddr;
 
-/// How far a probe has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ProbePhase {
-    /// The member was pinged, and nobody else was asked to.
+    /// Only the direct ping has been sent.
     Direct,
-    /// Asked others and dialled it. Those asked owe a nack if it stays silent.
+    /// Indirect pings and the TCP fallback are in flight. Each helper owes a nack if the target is silent.
     Indirect { asked: u32, nacks: u32, dialled: StreamId },
 }
 
-/// The probe under way.
 #[derive(Debug)]
 struct ActiveProbe {
     seq: u32,
     target: SlotId,
     phase: ProbePhase,
     sent: Instant,
-    /// When others are asked.
+    /// When indirect probing starts.
     widen_at: Instant,
-    /// When it has failed.
+    /// When the probe fails.
     ends_at: Instant,
 }
 
-/// At most one probe at a time, and the numbers of pings.
+/// The current probe, if any, and the ping sequence counter.
 #[derive(Debug)]
 pub(super) struct Prober {
     seq: u32,
@@ -39,7 +37,7 @@ pub(super) struct Prober {
 }
 
 impl Prober {
-    /// Numbers start anywhere, so that acks of an earlier life match nothing.
+    /// `seq` is arbitrary, so that acks from before a restart do not match.
     pub fn new(seq: u32) -> Prober {
         Prober { seq, current: None }
     }
@@ -50,7 +48,7 @@ impl Prober {
     }
 }
 
-/// By what way an answer came.
+/// The path on which an ack arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AckPath {
     Udp,
@@ -74,7 +72,7 @@ impl Gossip {
             Some(_still_waiting) => {}
             None => {}
         }
-        // Not by the timer alone: while nobody is there to probe it stands still, and a call then must not move it.
+        // The timer is idle while there is no member to probe, and a call during that time must not advance it.
         if self.prober.current.is_none() && self.probe_deadline().is_some_and(|at| at <= now) {
             self.begin_probe(now);
         }
@@ -90,8 +88,7 @@ impl Gossip {
         let (widen_at, ends_at) = (now + self.awareness.stretch(widen), now + self.awareness.stretch(end.max(widen)));
         self.prober.current = Some(ActiveProbe { seq, target, phase: ProbePhase::Direct, sent: now, widen_at, ends_at });
         let profile = self.table[target].profile.clone();
-        // Buddy: a suspected target hears of it first from whoever probes it, and refutes in its ack (Lifeguard section
-        // IV-C).
+        // Buddy system (Lifeguard section IV-C): the ping carries the suspicion, so the target refutes in its ack.
         let doubt = self.opinion(&profile.name);
         let ping = ProbeMessage::Ping { seq, to: profile.name.clone(), from: self.setup.name.clone() };
         self.transmit(profile.addr, Some(&ping), doubt.as_ref());
@@ -116,7 +113,7 @@ impl Gossip {
         let Some(probe) = self.take_probe(now) else { return };
         self.stats.probes_failed += 1;
         match probe.phase {
-            // Whoever was asked and said nothing at all speaks against our own hearing (Lifeguard section IV-A).
+            // A missing nack suggests a local problem (Lifeguard section IV-A).
             ProbePhase::Indirect { asked, nacks, dialled } => {
                 self.awareness.worsen(if asked == 0 { 1 } else { asked - nacks.min(asked) });
                 self.abandon_stream(dialled, "the probe is over");
@@ -146,7 +143,7 @@ impl Gossip {
                 let position = CompactCoordinate::from(&self.vivaldi.own());
                 self.transmit(from, Some(&ProbeMessage::AckAt { seq, position }), doubt.as_ref());
             }
-            // Our address was somebody else's: its silence is the right answer.
+            // The ping is for a previous owner of this address, so it must go unanswered.
             ProbeMessage::Ping { .. } => self.stats.refused += 1,
             ProbeMessage::Ack { seq } => self.handle_ack(now, seq, AckPath::Udp),
             ProbeMessage::AckAt { seq, position } => {
@@ -189,7 +186,7 @@ impl Gossip {
         }
     }
 
-    /// A member that was dropped from the table is not probed further.
+    /// Cancels the probe of a member that was removed from the table.
     pub(super) fn forget_probe_of(&mut self, now: Instant, target: SlotId) {
         if self.prober.current.as_ref().is_some_and(|probe| probe.target == target) {
             self.abandon_probe(now);

@@ -1,5 +1,5 @@
-//! Questions to everybody: they spread as events do, and the answers come straight back to the asker (Serf's queries).
-//! Every member answers, also that it is not concerned, so that the asker knows when all have.
+//! Queries, as in Serf: they spread like user events, and responses go directly to the originator. Members that do not
+//! match the filters respond too, so that the originator knows when it has all responses.
 
 use super::lamport::MAX_LAMPORT;
 use super::machine::{Gossip, GossipOutput};
@@ -13,40 +13,38 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Questions of ours that wait at once; a further one ends at once, unanswered.
+/// Maximum pending local queries. A further one finishes immediately, without responses.
 const MAX_ASKED: usize = 64;
 
-/// How long is waited by default, in gossip intervals for each digit of the pool's size (Serf's query timeout
-/// multiplier).
+/// Default timeout, in gossip intervals per digit of the pool size (Serf's query timeout multiplier).
 const TIMEOUT_INTERVALS: u32 = 16;
 
-/// Longest patience.
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Members an answer may be passed through besides going straight.
+/// Maximum relays per response, in addition to the direct send.
 const MAX_RELAYS: u8 = 5;
 
-/// A question as it travels.
+/// A query, as broadcast.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Question {
     /// Chosen at random.
     pub id: u128,
-    /// Its logical time.
+    /// Lamport time.
     pub at: u64,
-    /// The member that asks.
+    /// The originator.
     pub asker: NodeName,
-    /// Where answers go.
+    /// Where responses are sent.
     pub reply_to: SocketAddr,
-    /// What is asked.
+    /// The query's name.
     pub name: String,
-    /// More about it.
+    /// Opaque argument.
     #[serde(with = "octets")]
     pub payload: Bytes,
-    /// Whom it concerns.
+    /// Selects the members that should answer.
     pub scope: Scope,
-    /// How many members each answer is passed through, besides going straight.
+    /// Number of members that relay each response, in addition to the direct send.
     pub relays: u8,
-    /// How long the asker waits, in milliseconds.
+    /// The originator's timeout, in milliseconds.
     pub patience: u32,
 }
 
@@ -56,14 +54,14 @@ impl Question {
     }
 }
 
-/// What a member says to a question.
+/// A member's response to a query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuestionReply {
-    /// It is not concerned, or has nothing to say.
+    /// Final: the member does not match the filters, or has no answer.
     Nothing,
-    /// It is concerned; an answer may follow.
+    /// Acknowledgement: the member matches, and an answer may follow.
     Heard,
-    /// Its answer, at most [`MAX_SAID`] bytes.
+    /// Final: the answer, at most [`MAX_SAID`] bytes.
     Answer(#[serde(with = "octets")] Bytes),
 }
 
@@ -76,59 +74,59 @@ impl QuestionReply {
     }
 }
 
-/// One member's word on its way back.
+/// A response on its way to the originator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RelayedReply {
-    /// The id of the question that is answered.
+    /// The query's ID.
     pub question: u128,
-    /// Who says so.
+    /// The responder.
     pub by: NodeName,
-    /// The answer, or that the question arrived.
+    /// The response or acknowledgement.
     pub word: QuestionReply,
 }
 
-/// What is to be asked.
+/// Parameters of a new query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuestionSpec {
-    /// What is asked.
+    /// The query's name.
     pub name: String,
-    /// More about it. With the name and the scope at most [`MAX_SAID`] bytes.
+    /// Opaque argument. With the name and the scope at most [`MAX_SAID`] bytes.
     #[serde(with = "octets")]
     pub payload: Bytes,
-    /// Whom it concerns.
+    /// Selects the members that should answer.
     pub scope: Scope,
-    /// How long to wait; `None` is what suits the pool's size.
+    /// Timeout. `None` scales it with the pool size.
     pub patience: Option<Duration>,
-    /// Members each answer is passed through, besides going straight: for lossy networks.
+    /// Number of members that relay each response, in addition to the direct send. For lossy networks.
     pub relays: u8,
-    /// It is enough when so many in a hundred members have said their last word.
+    /// The query finishes once this percentage of members has sent a final response.
     pub until: u8,
 }
 
-/// How a question ended.
+/// The outcome of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuestionResult {
-    /// Members that lived when it was asked, the asker included.
+    /// Live members when the query started, including the originator.
     pub members: usize,
-    /// Of those, who never said a last word.
+    /// Those that sent no final response.
     pub silent: Vec<NodeName>,
 }
 
-/// A question of ours that waits.
+/// A local query that awaits responses.
 #[derive(Debug)]
 struct PendingQuery {
     ticket: u64,
     ends_at: Instant,
     members: usize,
-    /// Who has not said its last word.
+    /// Members without a final response yet.
     silent: BTreeSet<NodeName>,
     heard: BTreeSet<NodeName>,
-    /// Who has said its last word.
+    /// Members that sent a final response.
     finished: BTreeSet<NodeName>,
     until: u8,
 }
 
-/// Questions of ours, by id.
+/// Pending local queries, by ID.
 #[derive(Debug, Default)]
 pub(super) struct OwnQueries {
     waiting: BTreeMap<u128, PendingQuery>,
@@ -145,7 +143,7 @@ impl OwnQueries {
 }
 
 impl Gossip {
-    /// Asks everybody. Answered by [`GossipOutput::Said`] for each word and [`GossipOutput::Finished`] at the end.
+    /// Broadcasts a query. Emits [`GossipOutput::Said`] for each response and [`GossipOutput::Finished`] at the end.
     pub(super) fn start_query(&mut self, now: Instant, ticket: u64, id: u128, ask: QuestionSpec) {
         let members: BTreeSet<NodeName> = self.table.live().iter().map(|id| self.table[*id].profile.name.clone()).collect();
         let members: BTreeSet<NodeName> = members.into_iter().chain([self.setup.name.clone()]).collect();
@@ -184,7 +182,7 @@ impl Gossip {
         self.setup.tuning.gossip_interval * (TIMEOUT_INTERVALS * digits)
     }
 
-    /// A question, our own too.
+    /// Handles a remote or local query.
     pub(super) fn handle_query(&mut self, now: Instant, question: Arc<Question>) {
         if !question.is_fit() {
             self.stats.refused += 1;
@@ -198,8 +196,7 @@ impl Gossip {
         }
     }
 
-    /// What this agent says to a question it was told of: straight to the asker, and through some others if it wished
-    /// so.
+    /// Sends a response to the originator, directly and through the requested number of relays.
     pub(super) fn say(&mut self, question: &Question, word: QuestionReply) {
         if let QuestionReply::Answer(bytes) = &word {
             assert!(bytes.len() <= MAX_SAID, "an answer longer than {MAX_SAID} bytes was let in");
@@ -216,7 +213,7 @@ impl Gossip {
         self.transmit(question.reply_to, Some(&ProbeMessage::Say(saying)), None);
     }
 
-    /// Passes a word on. Only to a member, so that nobody is made to send to strangers.
+    /// Relays a response. Only to members, so that it cannot be used to send to arbitrary addresses.
     pub(super) fn relay_query_reply(&mut self, to: &NodeName, saying: RelayedReply) {
         match self.table.find(to) {
             Some(id) if id != super::table::SlotId::SELF => {
@@ -227,7 +224,7 @@ impl Gossip {
         }
     }
 
-    /// A member's word; each is told once.
+    /// Delivers a response, dropping duplicates.
     pub(super) fn handle_query_reply(&mut self, saying: RelayedReply) {
         let RelayedReply { question, by, word } = saying;
         if self.table.find(&by).is_none() {
@@ -247,7 +244,7 @@ impl Gossip {
         }
     }
 
-    /// Ends the questions that were answered by enough, or whose time is over.
+    /// Finishes the queries that have enough responses or have timed out.
     pub(super) fn finish_queries(&mut self, now: Instant) {
         let enough = |one: &PendingQuery| (one.members - one.silent.len()) * 100 >= one.members * usize::from(one.until);
         let done = self.asked.waiting.extract_if(.., |_, one| one.ends_at <= now || enough(one));

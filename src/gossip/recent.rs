@@ -1,17 +1,15 @@
-//! What was heard lately, by logical time: nothing is taken twice, and what is older than all that is remembered is not
-//! taken at all.
+//! Deduplicates recent events and queries by Lamport time. Anything older than the buffer is rejected.
 
 use super::lamport::MAX_LAMPORT;
 use std::collections::BTreeMap;
 
-/// Things remembered (Serf's event buffer). At the bound the oldest is forgotten, and nothing of its time or before is
-/// taken any more.
+/// Buffer size (Serf's event buffer). When full, the oldest entry is evicted and the floor rises to its time.
 pub(super) const MAX_RECENT: usize = 512;
 
-/// Logical time, then what tells two of one time apart.
+/// Lamport time, then the ID as a tie-breaker.
 pub(super) type EventTime = (u64, u128);
 
-/// The newest [`MAX_RECENT`] of one kind.
+/// The newest [`MAX_RECENT`] events or queries.
 #[derive(Debug)]
 pub(super) struct RecentEvents<T> {
     held: BTreeMap<EventTime, T>,
@@ -19,27 +17,27 @@ pub(super) struct RecentEvents<T> {
 }
 
 impl<T> RecentEvents<T> {
-    /// Nothing yet, and nothing of `floor` or before is taken.
+    /// An empty buffer that rejects times up to and including `floor`.
     pub fn above(floor: u64) -> RecentEvents<T> {
         RecentEvents { held: BTreeMap::new(), floor: floor.min(MAX_LAMPORT) }
     }
 
-    /// Nothing of this time or before is taken.
+    /// Times up to and including this one are rejected.
     pub fn floor(&self) -> u64 {
         self.floor
     }
 
-    /// Takes nothing of this time or before from now on.
+    /// Rejects times up to and including `floor` from now on.
     pub fn raise_floor(&mut self, floor: u64) {
         self.floor = self.floor.max(floor.min(MAX_LAMPORT));
     }
 
-    /// Whether something at this place was never taken and may be.
+    /// Whether this entry is unseen and above the floor.
     pub fn lacks(&self, place: EventTime) -> bool {
         place.0 > self.floor && place.0 <= MAX_LAMPORT && !self.held.contains_key(&place)
     }
 
-    /// Takes it, if it is new and not too old. It is taken at most once.
+    /// Inserts an entry unless it is a duplicate or too old. Returns whether it was inserted.
     pub fn take(&mut self, place: EventTime, what: T) -> bool {
         if !self.lacks(place) {
             return false;
@@ -53,12 +51,12 @@ impl<T> RecentEvents<T> {
         true
     }
 
-    /// All that is remembered, in order of time.
+    /// All entries, in Lamport order.
     pub fn iter(&self) -> impl Iterator<Item = (&EventTime, &T)> {
         self.held.iter()
     }
 
-    /// Those of one time.
+    /// The entries with Lamport time `at`.
     pub fn of_time(&self, at: u64) -> impl Iterator<Item = (&EventTime, &T)> {
         self.held.range((at, 0)..=(at, u128::MAX))
     }

@@ -1,4 +1,4 @@
-//! What is said of ourselves, and what we say: only we raise our incarnation.
+//! Messages about the local node, and their refutation. Only a node itself raises its incarnation.
 
 use super::frame::LastingCondition;
 use super::machine::{Gossip, GossipOutput, Prune};
@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 impl Gossip {
-    /// A claim about ourselves. While we take part it is wrong, so we refute it;
-    /// whoever made it, stale or not, hears first.
+    /// Refutes a claim about the local node, unless it is leaving. The sender gets a direct reply, even if the claim is
+    /// stale.
     pub(super) fn handle_own_claim(&mut self, now: Instant, claim: &Claim, from: Option<SocketAddr>) {
         if !self.departure.takes_part() {
             return;
@@ -29,7 +29,7 @@ impl Gossip {
         }
     }
 
-    /// Somebody says our own word back to us: an echo, an earlier life of ours, or another process with our name.
+    /// Handles an alive message with our name: an echo, a message from before a restart, or a name conflict.
     pub(super) fn handle_own_alive(&mut self, now: Instant, alive: Alive, from: Option<SocketAddr>) -> Result<(), JoinRefusal> {
         let slot = self.table.own();
         let (profile, own) = (slot.profile.clone(), slot.incarnation);
@@ -39,7 +39,7 @@ impl Gossip {
         if !profile.same_place(&alive.profile) {
             let same_node = profile.id().is_some_and(|id| alive.profile.id() == Some(id));
             let (name, holder, claimant) = (profile.name.clone(), profile.addr, alive.profile.addr);
-            // Our own past at another address is outdone once; a living twin with our id must not make us bid for ever.
+            // Refute our own old address once. A live duplicate with our ID must not start an endless incarnation race.
             if same_node && alive.incarnation >= own && self.rejoin.may_outdo(now, self.setup.tuning.dead_node_reclaim) {
                 self.refute(now, alive.incarnation);
             }
@@ -55,7 +55,7 @@ impl Gossip {
         Ok(())
     }
 
-    /// Speaks up, above `incarnation`.
+    /// Broadcasts an alive message with an incarnation above `incarnation`.
     pub(super) fn refute(&mut self, now: Instant, incarnation: u64) {
         self.stats.refutations += 1;
         self.speak(now, incarnation, self.table.own().profile.clone());
@@ -63,7 +63,7 @@ impl Gossip {
 
     fn speak(&mut self, now: Instant, above: u64, profile: Arc<Profile>) {
         let change = |slot: &mut super::table::MemberSlot| {
-            // Whoever drove it to the end of the range can lie about us for ever; what we say must still be readable.
+            // At the maximum we can no longer refute, but our messages must stay decodable.
             slot.incarnation = (slot.incarnation.max(above) + 1).min(MAX_INCARNATION);
             slot.profile = profile;
         };
@@ -82,7 +82,7 @@ impl Gossip {
         self.event(SlotId::SELF, EventKind::Updated, Vec::new());
     }
 
-    /// An operator says that a member is not coming back. If it is there, it will say so.
+    /// Marks a member as left at an operator's request. If it is alive, it refutes.
     pub(super) fn force_leave(&mut self, now: Instant, name: &NodeName, prune: Prune) {
         let Some(id) = self.table.find(name).filter(|id| *id != SlotId::SELF) else { return };
         let kind = match prune {
@@ -96,7 +96,7 @@ impl Gossip {
         self.apply_claim(now, id, kind, incarnation, &by);
     }
 
-    /// A refusal as the joiner is to read it: seen from there, it is this member that lies in the wrong datacenter.
+    /// Words a rejection from the joiner's point of view, in which this member is the one in the wrong datacenter.
     pub(super) fn reason_for_joiner(&self, refusal: JoinRefusal) -> String {
         match (refusal, &self.setup.datacenter) {
             (JoinRefusal::Datacenter { .. }, Some(ours)) => {
@@ -106,7 +106,7 @@ impl Gossip {
         }
     }
 
-    /// Says who was not let in, at most so often.
+    /// Reports a rejection, rate-limited.
     pub(super) fn report(&mut self, now: Instant, refusal: &JoinRefusal) {
         self.stats.refused += 1;
         if let JoinRefusal::Conflict(conflict) = refusal

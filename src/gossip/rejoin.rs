@@ -1,5 +1,5 @@
-//! Finding one another: joins asked for, members of an earlier life, and the failed, who may only have been cut off.
-//! The last two are dialled for ever, so that a pool that fell apart in whatever way grows together again by itself.
+//! Joining and reconnecting: explicit joins, members known before a restart, and failed members that may only be
+//! partitioned. The last two are redialed continually, so that a split pool heals by itself.
 
 use super::frame::LastingCondition;
 use super::intents::RecentIntent;
@@ -13,25 +13,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Addresses one join may name; further ones are answered as failed.
+/// Maximum addresses per join; further ones are reported as failed.
 const MAX_JOIN_ADDRS: usize = 256;
 
-/// Joins under way at once; further ones are answered as failed.
+/// Maximum concurrent joins; further ones are reported as failed.
 const MAX_JOINS: usize = 64;
 
-/// Addresses of an earlier life kept; further ones are ignored: any one of them leads to the rest.
+/// Maximum addresses kept from before a restart. The rest are ignored: any one leads to the whole pool.
 const MAX_REMEMBERED: usize = 1024;
 
-/// Dials an interval while nobody at all is reached.
+/// Dials per interval while no member is reachable.
 const ISOLATED_DIALS: usize = 3;
 
 /// How many untried addresses are dialled in each probe interval.
 const FIRST_DIALS: usize = 3;
 
-/// Contact that is sought.
+/// Pending joins and reconnection state.
 #[derive(Debug, Default)]
 pub(super) struct Rejoin {
-    /// Members of an earlier life not seen in this one, and until when they are sought.
+    /// Members known before the restart and not seen since, with the time at which to give up.
     remembered: BTreeMap<SocketAddr, Instant>,
     /// Those of them that `dial_untried` has not dialled yet.
     untried: Vec<SocketAddr>,
@@ -49,7 +49,7 @@ struct Join {
 }
 
 impl Rejoin {
-    /// Whether another bearer of our name and id may be outbid: not twice within `pause`.
+    /// Whether to refute another node with our name and ID: at most once per `pause`.
     pub fn may_outdo(&mut self, now: Instant, pause: Duration) -> bool {
         let allowed = self.outdone.is_none_or(|last| now.since(last) >= pause);
         if allowed {
@@ -85,7 +85,7 @@ impl Gossip {
             };
             join.failures.push((*addr, refused));
         }
-        // Whoever asks for nobody but us has us.
+        // A join that names only the local node succeeds.
         join.contacted = if wanted.is_empty() { addrs.len().min(1) } else { 0 };
         let pending = join.pending.clone();
         self.rejoin.joins.insert(ticket, join);
@@ -95,7 +95,7 @@ impl Gossip {
         self.settle_join(ticket);
     }
 
-    /// One address of a join is done.
+    /// Records the outcome for one address of a join.
     pub(super) fn join_outcome(&mut self, ticket: u64, addr: SocketAddr, outcome: Result<(), String>) {
         let Some(join) = self.rejoin.joins.get_mut(&ticket) else { return };
         if join.pending.remove(&addr) {
@@ -126,12 +126,12 @@ impl Gossip {
             self.rejoin.remembered.pop_last();
         }
         self.rejoin.untried = self.rejoin.remembered.keys().copied().collect();
-        // By then the first `reconnect` has usually led to all of them.
+        // By then the first `reconnect` has usually found all of them.
         self.schedule_first_dials(now + self.setup.tuning.probe_interval * 2);
     }
 
-    /// Dials each remembered address once, unless its member was met by now. `reconnect` picks by chance, which is slow
-    /// when most addresses are dead: after all servers have moved, it could take a minute to find their client agents.
+    /// Dials each remembered address once, unless its member has been found. `reconnect` picks at random, which is slow
+    /// when most addresses are dead: after all servers have moved, finding their client agents could take a minute.
     pub(super) fn dial_untried(&mut self, now: Instant) {
         self.forget_remembered(now);
         let mut takes_part = self.departure.takes_part();
@@ -139,7 +139,7 @@ impl Gossip {
         let Rejoin { untried, remembered, .. } = &mut self.rejoin;
         untried.retain(|addr| takes_part && remembered.contains_key(addr));
         for _ in 0..FIRST_DIALS.min(self.rejoin.untried.len()) {
-            // Not in order, or a whole pool that restarts would dial the same three.
+            // At random, or a pool that restarts as a whole would all dial the same three.
             let pick = self.rng.random_range(0..self.rejoin.untried.len());
             let addr = self.rejoin.untried.swap_remove(pick);
             self.dial(addr, StreamPurpose::Rejoin);
@@ -151,8 +151,8 @@ impl Gossip {
         self.rejoin.next_first_dials = (!self.rejoin.untried.is_empty()).then_some(at);
     }
 
-    /// Dials one of the missing, more likely the more are missing: all together the pool makes about one attempt an
-    /// interval for each of them, however large it is.
+    /// Dials one missing member, with a probability that grows with their number. The pool as a whole then makes about
+    /// one attempt per interval for each, whatever its size.
     pub(super) fn reconnect(&mut self, now: Instant) {
         if !self.departure.takes_part() {
             return;
@@ -174,7 +174,7 @@ impl Gossip {
         }
     }
 
-    /// Those we have met again, in whatever condition, are looked after by the table.
+    /// Drops remembered addresses whose members are in the table again, in any state.
     fn forget_remembered(&mut self, now: Instant) {
         if self.rejoin.remembered.is_empty() {
             return;
@@ -197,7 +197,7 @@ impl Gossip {
         Some(self.table[*failed].profile.addr)
     }
 
-    /// Forgets the dead whose time is over, and those who were pruned before they counted as dead.
+    /// Reaps expired dead members, and those that were pruned before they were declared dead.
     pub(super) fn reap(&mut self, now: Instant) {
         let was_pruned = |slot: &MemberSlot| self.intents.recall(now, &slot.profile.name, slot.incarnation) == Some(RecentIntent::Pruned);
         let is_over = |id: &SlotId| self.table[*id].expires <= now || was_pruned(&self.table[*id]);

@@ -1,5 +1,5 @@
-//! Pings made for others: the ack is passed on; silence is said too (Lifeguard's nack), so that the asker can tell its
-//! own deafness.
+//! Indirect pings on behalf of other members. The ack is relayed; silence is reported with a nack (Lifeguard), so that
+//! the requester can detect its own network trouble.
 
 use super::machine::Gossip;
 use super::packet::ProbeMessage;
@@ -7,7 +7,7 @@ use crate::model::{Instant, NodeName};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Relayed pings under way. At the bound further ones are not made (and counted): the asker has other relays.
+/// Maximum relayed pings in flight. Further requests are dropped and counted: the requester has other relays.
 const MAX_RELAYS: usize = 512;
 
 #[derive(Debug)]
@@ -17,7 +17,7 @@ struct RelayedPing {
     nack_at: Instant,
 }
 
-/// Relayed pings by the number of our ping. Numbers and deadlines rise together, as all wait equally long.
+/// Relayed pings by local sequence number. All have the same timeout, so this is also deadline order.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     by_seq: BTreeMap<u32, RelayedPing>,
@@ -45,7 +45,7 @@ impl Gossip {
         }
         self.stats.relayed += 1;
         let seq = self.prober.next_seq();
-        // Lifeguard section IV-A: early enough that the nack is back before the asker gives up.
+        // Lifeguard section IV-A: early enough that the nack is back before the requester times out.
         let nack_at = now + self.setup.tuning.probe_timeout * 4 / 5;
         self.relays.by_seq.insert(seq, RelayedPing { asker, asker_seq, nack_at });
         let doubt = self.opinion(&to);
@@ -53,7 +53,7 @@ impl Gossip {
         self.transmit(addr, Some(&ping), doubt.as_ref());
     }
 
-    /// Passes the ack on, if it belongs to a relayed ping.
+    /// Forwards the ack, if it belongs to a relayed ping.
     pub(super) fn relay_ack(&mut self, seq: u32) {
         if let Some(relay) = self.relays.by_seq.remove(&seq) {
             self.transmit(relay.asker, Some(&ProbeMessage::Ack { seq: relay.asker_seq }), None);

@@ -1,49 +1,49 @@
-//! What the machine counts, for metrics and `info`.
+//! Gossip statistics, for metrics and `info`.
 
 /// Counters since the start, then gauges.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Datagrams sent.
     pub datagrams_sent: u64,
-    /// Bytes in them.
+    /// Bytes sent in datagrams.
     pub datagram_bytes_sent: u64,
     /// Datagrams received.
     pub datagrams_received: u64,
-    /// Bytes in them.
+    /// Bytes received in datagrams.
     pub datagram_bytes_received: u64,
     /// Datagrams the driver dropped because its queue was full.
     pub datagrams_dropped: u64,
-    /// Events and questions the agent had no room for.
+    /// Events and queries dropped because the agent's queue was full.
     pub unheard: u64,
-    /// Words to questions of ours that the asker had no room for.
+    /// Query responses dropped because the caller's queue was full.
     pub words_lost: u64,
-    /// Streams given up because the peer did not read what was sent.
+    /// Streams closed because the peer did not read fast enough.
     pub streams_overrun: u64,
     /// Frames sent on streams.
     pub frames_sent: u64,
-    /// Bytes in them.
+    /// Bytes sent in frames.
     pub frame_bytes_sent: u64,
     /// Datagrams and frames that could not be decoded; dropped.
     pub malformed: u64,
-    /// Claims that broke a rule (another datacenter, versions, conflicts, absurd numbers); ignored.
+    /// Messages ignored as invalid: wrong datacenter or version, conflicts, implausible numbers.
     pub refused: u64,
-    /// Probes begun.
+    /// Probes started.
     pub probes: u64,
     /// Probes that ended in a suspicion.
     pub probes_failed: u64,
-    /// Probes that only TCP answered: the way for UDP is broken.
+    /// Probes answered only over TCP, which means that UDP is blocked.
     pub probes_only_tcp: u64,
     /// Indirect probes made for others.
     pub relayed: u64,
-    /// Indirect probes not made because too many were under way.
+    /// Indirect probe requests dropped because too many were in flight.
     pub relays_refused: u64,
-    /// Suspicions begun, whoever accused.
+    /// Suspicions started, by any accuser.
     pub suspicions: u64,
-    /// Members found dead by our own suspicion running out.
+    /// Members declared dead by a local suspicion timeout.
     pub declared_failed: u64,
-    /// Times we spoke up for ourselves.
+    /// Refutations sent.
     pub refutations: u64,
-    /// Syncs begun.
+    /// Push/pull syncs started.
     pub syncs: u64,
     /// Syncs that found no difference.
     pub syncs_same: u64,
@@ -51,38 +51,38 @@ pub struct Stats {
     pub syncs_failed: u64,
     /// Members sent in syncs.
     pub rows_sent: u64,
-    /// Streams turned away because too many were open.
+    /// Streams rejected because too many were open.
     pub streams_refused: u64,
     /// Broadcasts dropped because too many were queued.
     pub broadcasts_dropped: u64,
-    /// User events taken, our own too.
+    /// User events accepted, including local ones.
     pub events: u64,
-    /// Events told before one they come after, which had not come in time, or because too many waited.
+    /// Events delivered before a dependency, after a timeout or because too many were waiting.
     pub events_early: u64,
-    /// Syncs begun to get an event that others come after.
+    /// Syncs started to fetch a missing dependency.
     pub events_sought: u64,
-    /// Questions taken, our own too.
+    /// Queries accepted, including local ones.
     pub questions: u64,
-    /// Events and questions that are not told any more because too many were queued.
+    /// Events and queries evicted from a full broadcast queue.
     pub shouts_dropped: u64,
-    /// Times we noticed that this process had stood still.
+    /// Local process stalls detected.
     pub stalls: u64,
     /// Lifeguard's local health score: 0 is healthy.
     pub health_score: u32,
-    /// Members alive or leaving, ourselves included.
+    /// Members alive or leaving, including the local node.
     pub alive: usize,
-    /// Members failed and not yet forgotten.
+    /// Members failed and not yet reaped.
     pub failed: usize,
-    /// Members left and not yet forgotten.
+    /// Members left and not yet reaped.
     pub left: usize,
     /// Broadcasts queued.
     pub broadcast_queue: usize,
-    /// Events and questions queued.
+    /// Events and queries queued.
     pub shout_queue: usize,
-    /// Logical time of events.
+    /// Lamport time of the event clock.
     pub event_time: u64,
-    /// Logical time of questions.
+    /// Lamport time of the query clock.
     pub question_time: u64,
-    /// How often our coordinate had to begin anew.
+    /// Resets of the local network coordinate.
     pub coordinate_resets: u64,
 }

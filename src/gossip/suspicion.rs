@@ -1,5 +1,4 @@
-//! How long a suspected member has to refute: long at first, shorter with every independent accuser (Lifeguard section
-//! IV-B).
+//! The suspicion timeout: long at first, and shorter with each independent confirmation (Lifeguard section IV-B).
 
 use crate::model::{Instant, NodeName};
 use std::time::Duration;
@@ -12,24 +11,24 @@ pub(super) struct Suspicion {
     max: Duration,
     /// Confirmations after which the deadline is at its minimum.
     expected: usize,
-    /// Who accused, the first one first. At most `expected` + 1: more would change nothing.
+    /// Accusers in order of arrival. At most `expected` + 1: more would change nothing.
     accusers: Vec<NodeName>,
-    /// When the member counts as failed.
+    /// When the member is declared failed.
     deadline: Instant,
 }
 
-/// Whether an accusation was news.
+/// Whether a confirmation counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Confirmation {
-    /// A further accuser: tell others, the deadline has moved.
+    /// A new accuser: the deadline has moved, so rebroadcast.
     Fresh,
-    /// Said before, or enough accusers already.
+    /// A duplicate, or enough confirmations already.
     Known,
 }
 
 impl Suspicion {
-    /// `members` is the size of the pool: fewer than `expected` + 2 cannot confirm that often, so the minimum holds at
-    /// once.
+    /// `members` is the pool size. With fewer than `expected` + 2 there cannot be enough confirmations, so `min`
+    /// applies.
     pub fn new(now: Instant, accuser: NodeName, min: Duration, max: Duration, expected: usize, members: usize) -> Suspicion {
         assert!(min <= max, "the shortest suspicion is not longer than the longest");
         let expected = if members < expected + 2 { 0 } else { expected };
@@ -47,7 +46,7 @@ impl Suspicion {
         Confirmation::Fresh
     }
 
-    /// When the member counts as failed; never before the moment that was decided.
+    /// When the member is declared failed. Never earlier than the time at which the deadline was set.
     pub fn deadline(&self) -> Instant {
         self.deadline
     }
@@ -66,20 +65,20 @@ impl Suspicion {
         &self.accusers
     }
 
-    /// No confirmation is waited for any more.
+    /// Stops waiting for confirmations: the minimum timeout applies.
     pub fn hasten(&mut self, now: Instant) {
         self.expected = 0;
         self.deadline = self.due().max(now);
     }
 
-    /// We stood still for `stall`: the member could not be heard in that time, so it gets it back.
+    /// Extends the deadline by a local stall, during which a refutation could not be received.
     pub fn postpone(&mut self, now: Instant, stall: Duration) {
         self.started += stall;
         self.deadline = self.due().max(now);
     }
 }
 
-/// Shortest suspicion in a pool of `members`: `mult` times log10 of it (at least 1) probe intervals.
+/// Minimum suspicion timeout: `mult` * max(1, log10(`members`)) probe intervals.
 pub(super) fn shortest(mult: u32, members: usize, probe_interval: Duration) -> Duration {
     let scale = (members.max(1) as f64).log10().max(1.0);
     probe_interval.mul_f64(f64::from(mult) * scale)

@@ -1,20 +1,19 @@
-//! Streams: the fallback ping and the push/pull sync. A sync narrows down what differs before it sends any member in
-//! full, so that a quiet pool pays a few bytes however large it is.
+//! Streams: the TCP fallback ping and the push/pull sync. A sync narrows down the differences before it sends full
+//! rows, so a quiet pool of any size exchanges only a few bytes.
 //!
-//! Who sends what, and the stage each side is in afterwards:
+//! The frames, and each side's stage afterwards:
 //!
 //! | frame | dialer | listener | carries |
 //! |---|---|---|---|
-//! | `SyncOpening` | sends, `Asked` | `Waiting` for one of [`MAX_ANSWERED`] places | a fingerprint of its whole table |
-//! | `Told` | hears | sends, if it has any | user events that the dialer lacks |
-//! | `Same` | done | sends, done | both tables are equal: the usual end |
-//! | `Buckets` | hears | sends, `Offered` | a fingerprint for each of the 64 buckets |
-//! | `Digests` | sends, `Compared` | hears | name, incarnation and condition of members in buckets that differ |
-//! | `Rows` | hears | sends, `Owed` | members newer at the listener, and the names of those newer at the dialer |
-//! | `Rows` | sends, done | hears, done | the members asked for |
+//! | `SyncOpening` | sends, `Asked` | `Waiting` for one of [`MAX_ANSWERED`] slots | a fingerprint of the whole table |
+//! | `Told` | receives | sends, if it has any | user events that the dialer lacks |
+//! | `Same` | done | sends, done | the tables are equal: the usual end |
+//! | `Buckets` | receives | sends, `Offered` | a fingerprint for each of the 64 buckets |
+//! | `Digests` | sends, `Compared` | receives | name, incarnation and state of members in buckets that differ |
+//! | `Rows` | receives | sends, `Owed` | members newer at the listener, and names of those newer at the dialer |
+//! | `Rows` | sends, done | receives, done | the requested members |
 //!
-//! Example: of 1,000 members one is newer at the dialer. `Buckets` costs 64 sums, `Digests` about 16 members in short,
-//! and one row is sent.
+//! Example: one of 1,000 members is newer at the dialer. That costs 64 fingerprints, about 16 digests and one row.
 
 use super::difference::TableDifference;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
@@ -29,67 +28,67 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Streams others may have open to us. At the bound further ones are closed at once (and counted).
+/// Maximum inbound streams. Further ones are closed immediately and counted.
 pub const MAX_ACCEPTED: usize = 1024;
 
-/// Syncs answered at once; further ones wait their turn, so that a pool that joins all at once is let in without a copy
-/// of the table for each of them in memory.
+/// Maximum syncs served concurrently. Further ones queue, so that a mass join does not need a copy of the table per
+/// joiner.
 const MAX_ANSWERED: usize = 64;
 
-/// Pools up to this size sync at the profile's interval; larger ones less often, by the logarithm.
+/// Pools up to this size sync at the configured interval. Above it the interval grows logarithmically.
 const SYNC_UNSCALED: usize = 32;
 
-/// A change is compared after this share of the interval between syncs.
+/// Delay of the sync that follows a change, as a fraction of the sync interval.
 const COMPARE_AFTER: Range<f64> = 0.15..0.3;
 
-/// The same in the WAN pool, where a join merges whole datacenters: a rumor may be spent before the newcomers are
-/// known, and then all of them lack it. So it is compared sooner, and with several members.
+/// The same for the WAN pool, where a join merges whole datacenters. A broadcast may use up its retransmissions before
+/// the new members are known, so the sync runs sooner and with several peers.
 const WAN_COMPARE_AFTER: Range<f64> = 0.03..0.05;
 const WAN_SYNC_PEERS: usize = 3;
 
 /// About how many bytes of rows go into one frame, far below [`frame::MAX_FRAME`].
 const ROWS_FRAME: usize = 192 * 1024;
 
-/// The longest row: names have at most 512 bytes, and no tag takes less than two.
+/// Upper bound on an encoded row: names have at most 512 bytes, and a tag takes at least two.
 const MAX_ROW_BYTES: usize = MAX_TAG_BYTES * 4 + 512 + 64;
 
 const _: () = assert!(ROWS_FRAME + MAX_ROW_BYTES < frame::MAX_FRAME, "a frame takes one more row after it counts as full");
 const _: () = assert!(MAX_ANSWERED < MAX_ACCEPTED, "some streams can wait for a place");
 
-/// Most frames that are sent at once on a stream: one about events, and all the rows of a full table.
+/// Maximum frames sent in one burst: one for events, plus the rows of a full table.
 pub const MAX_FRAMES_AT_ONCE: usize = 1 + MAX_MEMBERS.div_ceil(ROWS_FRAME / MAX_ROW_BYTES);
 
-/// What a stream of ours is for.
+/// Why an outbound stream was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum StreamPurpose {
-    /// The regular comparison with a live member.
+    /// Periodic push/pull with a live member.
     Sync,
-    /// Finding a missing member.
+    /// Reconnecting to a missing member.
     Rejoin,
     /// One address of a join.
     Join { ticket: u64, addr: SocketAddr },
-    /// The probe's last way.
+    /// The TCP fallback of a probe.
     FallbackPing { seq: u32, to: NodeName },
-    /// Whether the member whose name somebody else claims still answers there.
+    /// Checking whether the holder of a contested name is still there.
     AskHolder { name: NodeName, addr: SocketAddr },
 }
 
-/// How far a stream has come.
+/// A stream's position in the protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum SyncStage {
-    /// Ours: connecting.
+    /// Outbound: connecting.
     Dialing,
-    /// Ours: asked; an answer is due.
+    /// Outbound: first frame sent; awaiting the response.
     Asked { newcomer: bool },
-    /// Ours: digests sent, at this incarnation of ours; rows are due.
+    /// Outbound: digests sent at local incarnation `spoken`; awaiting rows.
     Compared { peer: NodeName, spoken: u64 },
-    /// Theirs: the first frame is due.
+    /// Inbound: awaiting the first frame.
     Accepted,
-    /// Theirs: asked; we have not answered yet.
+    /// Inbound: queued for a response.
     Waiting,
-    /// Theirs: buckets sent; digests are due.
+    /// Inbound: buckets sent; awaiting digests.
     Offered { peer: NodeName },
-    /// Theirs: rows sent; the wanted ones are due.
+    /// Inbound: rows sent; awaiting the requested rows.
     Owed { peer: NodeName },
 }
 
@@ -153,14 +152,13 @@ impl Gossip {
     pub(super) fn sync_interval(&mut self) -> Duration {
         let interval = self.setup.tuning.push_pull_interval;
         let members = self.table.alive_count();
-        // 32 members: once an interval. 64: every 2nd, 128: every 3rd, so that the pool as a whole does not sync ever
-        // more often.
+        // Every interval up to 32 members, every 2nd at 64, every 3rd at 128, to limit the pool's total sync rate.
         let doublings = (members as f64 / SYNC_UNSCALED as f64).log2().ceil() as u32;
         if members > SYNC_UNSCALED { interval * (doublings + 1) } else { interval }
     }
 
-    /// Plans a sync a while after a change, when the news should be everywhere: a broadcast misses a member now and
-    /// then, and the regular syncs of a large pool are far apart. Whoever agrees pays two small frames.
+    /// Schedules a sync for when a change should have propagated. Broadcasts occasionally miss a member, and periodic
+    /// syncs are rare in a large pool. If the tables agree it costs two small frames.
     pub(super) fn notice_change(&mut self, now: Instant) {
         if self.compared == self.table.lasting() {
             return;
@@ -218,10 +216,10 @@ impl Gossip {
         }
     }
 
-    /// The first frame on a stream of ours.
+    /// Sends the first frame on an outbound stream.
     fn ask(&mut self, now: Instant, id: StreamId) {
         let Some(session) = self.syncs.sessions.get(&id) else { return };
-        // Whoever joins with nobody alive around it is new as well, as in Serf.
+        // A node that joins with no live peers also counts as new, as in Serf.
         let joins_alone = matches!(session.purpose, Some(StreamPurpose::Join { .. })) && self.table.live().is_empty();
         let newcomer = self.is_newcomer() || (joins_alone && !self.comes_back());
         let open = |own| SyncOpening {
@@ -233,7 +231,7 @@ impl Gossip {
         };
         let frame = match &session.purpose {
             Some(StreamPurpose::FallbackPing { to, .. } | StreamPurpose::AskHolder { name: to, .. }) => SyncFrame::Ping { to: to.clone() },
-            // Whoever wants to be let in sends its own row along: the other side may have forgotten it, or buried it.
+            // A joining node includes its own row: the peer may have reaped it or marked it dead.
             Some(StreamPurpose::Join { .. } | StreamPurpose::Rejoin) => {
                 SyncFrame::Open(open(Some(self.table.own().row(now, self.memory()))))
             }
@@ -243,12 +241,12 @@ impl Gossip {
         self.send_frame(id, &frame);
     }
 
-    /// Nobody listens where we dialled.
+    /// Handles a refused connection.
     pub(super) fn stream_refused(&mut self, now: Instant, id: StreamId, reason: &str) {
         let purpose = self.syncs.sessions.get(&id).and_then(|session| session.purpose.clone());
         self.stream_closed(id, reason);
-        // A refused connection proves that no process listens there any more, so its name may pass to another. Silence
-        // would prove nothing: the way there may be cut.
+        // A refused connection proves that the process is gone, so its name may be reassigned. A timeout could be a
+        // partition.
         if let Some(StreamPurpose::AskHolder { name, addr }) = purpose {
             self.holder_is_gone(now, &name, addr);
         }
@@ -260,7 +258,7 @@ impl Gossip {
         }
     }
 
-    /// Ends a stream of which nothing more is wanted.
+    /// Closes a stream that is no longer needed.
     pub(super) fn abandon_stream(&mut self, id: StreamId, reason: &str) {
         if let Some(session) = self.syncs.remove(id) {
             self.output(GossipOutput::StreamClose { id });
@@ -297,7 +295,7 @@ impl Gossip {
     pub(super) fn stream_frame(&mut self, now: Instant, id: StreamId, frame: SyncFrame) {
         let Some(session) = self.syncs.sessions.get(&id) else { return };
         let (stage, purpose) = (session.stage.clone(), session.purpose.clone());
-        // The table at the top of the file, row by row. Whatever is not in it is out of turn and ends the stream.
+        // Follows the table in the module documentation. Any other frame is a protocol error and ends the stream.
         match (stage, frame) {
             (SyncStage::Accepted, SyncFrame::Ping { to }) => {
                 if to == self.setup.name {
@@ -317,8 +315,7 @@ impl Gossip {
                 Some(StreamPurpose::Sync | StreamPurpose::Rejoin | StreamPurpose::Join { .. }) | None => {}
             },
             (SyncStage::Accepted, SyncFrame::Open(open)) => {
-                // Answered by `answer_waiting`: a pool that joins all at once must not have its table copied for
-                // everybody at once.
+                // Queued for `answer_waiting`, so that a mass join does not copy the table for every joiner at once.
                 self.syncs.advance(id, SyncStage::Waiting);
                 self.syncs.waiting.push_back((id, open));
             }
@@ -331,12 +328,12 @@ impl Gossip {
             (SyncStage::Asked { .. }, SyncFrame::Buckets { from, sums }) if sums.len() == BUCKETS => self.compare_buckets(id, from, &sums),
             (SyncStage::Offered { peer }, SyncFrame::Digests { buckets }) => self.compare_digests(now, id, peer, &buckets),
             (SyncStage::Compared { peer, spoken }, SyncFrame::Rows { rows, wanted, more }) => {
-                // The listener may let us in although we cannot take it.
+                // The listener may accept us even though we reject it.
                 if let Some(Err(refusal)) = rows.iter().find(|row| row.profile.name == peer).map(|row| self.vet_pool(&row.profile)) {
                     return self.abandon_stream(id, &refusal.to_string());
                 }
                 self.handle_rows(now, rows, &peer);
-                // Rows come in several frames; only the last one says what the listener wants in return.
+                // Rows may span several frames; only the last lists the rows that the listener wants.
                 if more == 0 {
                     self.send_wanted_rows(now, id, &wanted, spoken);
                 }
@@ -354,7 +351,7 @@ impl Gossip {
         }
     }
 
-    /// Answers those who wait, as far as there is room.
+    /// Serves queued syncs while slots are free.
     pub(super) fn answer_waiting(&mut self, now: Instant) {
         while self.syncs.answered < MAX_ANSWERED
             && let Some((id, open)) = self.syncs.waiting.pop_front()
@@ -366,8 +363,7 @@ impl Gossip {
 
     fn handle_open(&mut self, now: Instant, id: StreamId, open: SyncOpening) {
         let newcomer = self.is_newcomer();
-        // `own` is there only when the dialer wants to be let in: a plain comparison has nothing that could be refused
-        // but its version.
+        // `own` is set only on a join. A plain sync can be rejected only for its version.
         let refusal = match (&open.own, Versions::OURS.newest_shared(open.versions)) {
             (_, None) => Some("the gossip protocol versions do not meet".to_owned()),
             _ if !self.departure.takes_part() => Some("this agent is leaving".to_owned()),
@@ -384,7 +380,7 @@ impl Gossip {
             self.send_frame(id, &SyncFrame::Refused { reason });
             return self.finish(id);
         }
-        // Before the tables are compared: a dialer that is told `Same` closes the stream and would miss these events.
+        // Send events first: a dialer that receives `Same` closes the stream and would miss them.
         self.handle_event_summary(now, id, &open.from, &open.lore, newcomer);
         if open.root == self.table.root() {
             self.send_frame(id, &SyncFrame::Same);
@@ -399,7 +395,7 @@ impl Gossip {
         let differing = (0..BUCKETS).filter(|bucket| self.table.sums()[*bucket] != sums[*bucket]);
         let digests = |bucket: usize| self.table.bucket(bucket).map(|slot| slot.digest()).collect();
         let buckets = differing.map(|bucket| BucketDigests { bucket: bucket as u8, digests: digests(bucket) }).collect();
-        // Should this sync make us speak up under a higher incarnation, `send_wanted_rows` sends our new row unasked.
+        // If this sync makes us refute, `send_wanted_rows` adds our new row.
         let spoken = self.table.own().incarnation;
         self.syncs.advance(id, SyncStage::Compared { peer, spoken });
         self.send_frame(id, &SyncFrame::Digests { buckets });
@@ -423,15 +419,15 @@ impl Gossip {
         self.send_rows(now, id, &difference.ours, difference.wanted);
     }
 
-    /// What a peer holds of ourselves may be wrong: speak up before the rows are sent, so that they already tell.
+    /// Refutes a wrong digest of the local node before rows are sent, so that they carry the refutation.
     fn handle_own_digest(&mut self, now: Instant, buckets: &[BucketDigests]) {
         let own = self.table.own().digest();
         let theirs = buckets.iter().flat_map(|b| &b.digests).find(|digest| digest.name == own.name).copied();
         if let Some(theirs) = theirs
             && theirs.incarnation >= own.incarnation
             && theirs != own
-            // Another profile is not refuted here: our row travels with the others, and `handle_own_alive` sees whether
-            // somebody else has our name.
+            // A different profile is not refuted here: the row is exchanged, and `handle_own_alive` checks for a name
+            // conflict.
             && theirs.profile == own.profile
             && self.departure.takes_part()
         {
@@ -439,8 +435,7 @@ impl Gossip {
         }
     }
 
-    /// Sends the wanted members, and ourselves if we had to be let in or have spoken up meanwhile; then the sync is
-    /// done.
+    /// Ends the sync by sending the requested rows, plus our own if we were joining or have refuted meanwhile.
     fn send_wanted_rows(&mut self, now: Instant, id: StreamId, wanted: &[u64], spoken: u64) {
         let own = self.table.own();
         let mut rows = wanted.to_vec();
@@ -459,8 +454,8 @@ impl Gossip {
         let mut length = 0;
         for slot in found.map(|id| &self.table[id]) {
             let size = row_size(&slot.profile);
-            // A frame is full before this row: begin the next. The estimate is never too small, so no frame outgrows
-            // its bound.
+            // Start a new frame if this row does not fit. The estimate is an upper bound, so no frame exceeds the
+            // limit.
             if length + size > ROWS_FRAME {
                 frames.push(Vec::new());
                 length = 0;
@@ -487,7 +482,7 @@ impl Gossip {
     }
 }
 
-/// At least as many bytes as a row takes.
+/// Upper bound on the encoded size of a row.
 fn row_size(profile: &Profile) -> usize {
     let tags: usize = profile.tags.as_map().iter().map(|(key, value)| key.len() + value.len() + 6).sum();
     tags + profile.name.as_str().len() + 64

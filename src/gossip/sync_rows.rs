@@ -1,5 +1,5 @@
-//! Members told of in a sync. A peer's word that a member we reach is dead starts a suspicion, no more: it may only
-//! have been cut off.
+//! Merges rows received by push/pull. A peer's report that a live member is dead only starts a suspicion: the peer may
+//! have been partitioned.
 
 use super::frame::{LastingCondition, MemberRow};
 use super::machine::Gossip;
@@ -10,12 +10,12 @@ use crate::model::{Instant, NodeName};
 use std::time::Duration;
 
 impl Gossip {
-    /// One member as `peer` knows it.
+    /// Merges one row received from `peer`.
     pub(super) fn handle_row(&mut self, now: Instant, row: MemberRow, peer: &NodeName) -> Result<(), JoinRefusal> {
         match self.table.find(&row.profile.name) {
             None => self.learn(now, row, peer),
             Some(SlotId::SELF) if self.is_predecessor(&row) => {
-                // Where we were let in already its last word counts until ours is newer.
+                // A peer that already knows us keeps its row until we announce a newer incarnation.
                 if row.incarnation >= self.table.own().incarnation && self.departure.takes_part() {
                     self.refute(now, row.incarnation);
                 }
@@ -33,7 +33,7 @@ impl Gossip {
         }
     }
 
-    /// Whether this is the dead node that had our name before us.
+    /// Whether the row describes a dead node that previously had our name.
     fn is_predecessor(&self, row: &MemberRow) -> bool {
         let own = &self.table.own().profile;
         matches!(row.mark, LastingCondition::Failed | LastingCondition::Left)
@@ -44,20 +44,20 @@ impl Gossip {
     fn merge_row(&mut self, now: Instant, id: SlotId, row: MemberRow, peer: &NodeName) -> Result<(), JoinRefusal> {
         let slot = &self.table[id];
         let both_dead = slot.life == Liveness::Dead && matches!(row.mark, LastingCondition::Failed | LastingCondition::Left);
-        // Who speaks for itself under a name that is taken must hear so, however young it is.
+        // A peer that itself uses a taken name must be notified, whatever its incarnation.
         let own_word = row.profile.name == *peer;
         if (row.incarnation >= slot.incarnation || own_word) && !both_dead {
             self.handle_alive(now, Alive { profile: row.profile.clone(), incarnation: row.incarnation }, None)?;
         }
         if let Some(claim) = claim_of(&row, peer) {
-            // Of the dead, a peer's word is enough; of the living, it is a suspicion.
+            // A peer's report is enough for a member that is already dead. For a live one it is only a suspicion.
             let kind = if claim.kind == ClaimKind::Failed && !both_dead { ClaimKind::Suspect } else { claim.kind };
             self.apply_claim(now, id, kind, claim.incarnation, peer);
         }
         Ok(())
     }
 
-    /// Somebody unknown. The dead are learned too, as long as they are worth remembering, so that all tables agree.
+    /// Adds an unknown member. Dead ones are added too unless they are about to expire, so that all tables converge.
     fn learn(&mut self, now: Instant, row: MemberRow, peer: &NodeName) -> Result<(), JoinRefusal> {
         let name = row.profile.name.clone();
         let kind = match row.mark {
@@ -75,7 +75,7 @@ impl Gossip {
         self.vet(&row.profile)?;
         let memory = self.memory().of(row.mark);
         let age = Duration::from_secs(u64::from(row.age));
-        // Close to the end we may just have forgotten it ourselves: learning it again would have it die twice.
+        // Near expiry we may have just reaped it, and adding it again would report its death twice.
         let too_old = age >= memory.mul_f64(0.9);
         if too_old || self.intents.recall(now, &name, row.incarnation) == Some(super::intents::RecentIntent::Pruned) {
             return Ok(());

@@ -1,5 +1,4 @@
-//! Everybody known. Found by name fingerprint, probed in rounds, summed up in buckets, all without a walk over the
-//! table.
+//! The member table. Lookup by name fingerprint, round-robin probing and bucket fingerprints all work without a scan.
 
 use super::frame::{Digest, LastingCondition, MemberRow};
 use super::hash::{fingerprint, mix};
@@ -11,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most members known. At the bound a newcomer is not let in (and counted): its digests must still fit one frame.
+/// Maximum members, so that all digests fit in one frame. Further nodes are rejected and counted.
 pub const MAX_MEMBERS: usize = 32_768;
 
 /// Buckets a sync compares before it compares members.
@@ -19,12 +18,12 @@ pub const BUCKETS: usize = 64;
 
 const BUCKET_SHIFT: u32 = 64 - BUCKETS.trailing_zeros();
 
-/// A member's place in the table, until it is forgotten.
+/// Index of a member's slot, valid until the member is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SlotId(u32);
 
 impl SlotId {
-    /// This agent's own place.
+    /// The local node's slot.
     pub const SELF: SlotId = SlotId(0);
 
     fn at(self) -> usize {
@@ -32,7 +31,7 @@ impl SlotId {
     }
 }
 
-/// Whether it answers.
+/// The failure detector's verdict on a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Liveness {
     Alive,
@@ -40,14 +39,14 @@ pub(super) enum Liveness {
     Dead,
 }
 
-/// Whether it announced that it goes.
+/// Whether a member has announced a leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LeaveIntent {
     Stay,
     Leave,
 }
 
-/// For how long the dead are remembered.
+/// How long dead members are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Retention {
     pub failed: Duration,
@@ -64,7 +63,6 @@ impl Retention {
     }
 }
 
-/// One member.
 #[derive(Debug)]
 pub(super) struct MemberSlot {
     pub profile: Arc<Profile>,
@@ -75,10 +73,10 @@ pub(super) struct MemberSlot {
     pub intent: LeaveIntent,
     /// When `life` or `intent` last changed here.
     pub since: Instant,
-    /// When the member, dead, is forgotten.
+    /// When the member is reaped, if dead.
     pub expires: Instant,
     pub suspicion: Option<Box<Suspicion>>,
-    /// Index in the list it stands in: `live` or `gone`; meaningless for ourselves.
+    /// Index in `live` or `gone`. Unused for the local node.
     place: u32,
 }
 
@@ -114,7 +112,7 @@ impl MemberSlot {
         Member { profile: self.profile.clone(), status, doubt, incarnation: self.incarnation }
     }
 
-    /// Whether it may still listen, and would drop a datagram with a checksum.
+    /// Whether the member may still be running and does not support checksummed datagrams.
     fn is_older(&self) -> bool {
         self.profile.versions.max < Versions::CHECKSUMS && self.mark() != LastingCondition::Left
     }
@@ -140,27 +138,27 @@ fn bucket_of(name_hash: u64) -> usize {
     (name_hash >> BUCKET_SHIFT) as usize
 }
 
-/// Why a newcomer found no place.
+/// Why a member could not be inserted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AdmissionError {
     /// [`MAX_MEMBERS`] are known.
     Full,
-    /// Its name has another's fingerprint.
+    /// Its name fingerprint collides with another member's.
     Collision,
 }
 
-/// The table. Our own place is [`SlotId::SELF`] and stands in neither list.
+/// All known members. The local node is [`SlotId::SELF`] and is in neither `live` nor `gone`.
 #[derive(Debug)]
 pub(super) struct MemberTable {
     slots: Vec<Option<MemberSlot>>,
     free: Vec<SlotId>,
     by_name: BTreeMap<u64, SlotId>,
     by_id: BTreeMap<NodeId, SlotId>,
-    /// Others that are not dead, in the order of the current probe round.
+    /// Remote members that are not dead, in the order of the current probe round.
     live: Vec<SlotId>,
-    /// Where the round stands in `live`.
+    /// Position of the probe round in `live`.
     cursor: usize,
-    /// Others that are dead.
+    /// Dead remote members.
     gone: Vec<SlotId>,
     /// How many of `gone` have failed; the rest has left.
     failed: usize,
@@ -210,7 +208,7 @@ impl MemberTable {
         self.by_id.get(&id).copied()
     }
 
-    /// Everybody, ourselves included, by name fingerprint.
+    /// All members, including the local node, by name fingerprint.
     pub fn iter(&self) -> impl Iterator<Item = &MemberSlot> {
         self.by_name.values().map(|id| &self[*id])
     }
@@ -227,7 +225,7 @@ impl MemberTable {
         &self.gone
     }
 
-    /// Alive, suspected or leaving, ourselves included.
+    /// Members alive, suspected or leaving, including the local node.
     pub fn alive_count(&self) -> usize {
         self.live.len() + usize::from(self.own().life != Liveness::Dead)
     }
@@ -240,7 +238,7 @@ impl MemberTable {
         self.older == 0
     }
 
-    /// Changes whenever a [`Member`] would look different.
+    /// Changes whenever any [`Member`] does.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -264,7 +262,7 @@ impl MemberTable {
         self.by_name.range(bucket_range(bucket)).map(|(_, id)| &self[*id])
     }
 
-    /// Adds somebody unknown. `at` picks its place in the probe round, so that rounds stay random. `times` are
+    /// Adds a new member. `at` picks its position in the probe round, so that rounds stay random. `times` are
     /// [`MemberSlot::since`] and [`MemberSlot::expires`].
     pub fn insert(
         &mut self,
@@ -300,7 +298,7 @@ impl MemberTable {
         Ok(id)
     }
 
-    /// Forgets somebody dead.
+    /// Removes a dead member.
     pub fn remove(&mut self, id: SlotId) -> MemberSlot {
         assert!(id != SlotId::SELF && self[id].life == Liveness::Dead, "only the dead are forgotten");
         self.delist(id);
@@ -316,8 +314,8 @@ impl MemberTable {
         slot
     }
 
-    /// Changes a member, keeping sums, lists and indexes right. `at` as for [`MemberTable::insert`], used if it comes
-    /// back to life.
+    /// Modifies a member and updates fingerprints, lists and indexes. `at` is as in [`MemberTable::insert`], and is
+    /// used if the member revives.
     pub fn change(&mut self, id: SlotId, at: impl FnOnce(usize) -> usize, change: impl FnOnce(&mut MemberSlot)) {
         let slot = self.slots[id.at()].as_mut().expect("ids in use point at members");
         let (sum, mark, profile) = (slot.sum(), slot.mark(), slot.profile.clone());
@@ -362,7 +360,8 @@ impl MemberTable {
         }
     }
 
-    /// The next member to probe, each once a round; `reshuffle` starts a round. `None` if nobody is there.
+    /// The next member to probe, each once per round. `reshuffle` starts a new round. `None` if there are no live
+    /// peers.
     pub fn next_to_probe(&mut self, reshuffle: impl FnOnce(&mut [SlotId])) -> Option<SlotId> {
         if self.cursor >= self.live.len() {
             self.cursor = 0;
@@ -409,7 +408,7 @@ impl MemberTable {
         }
     }
 
-    /// Closes the gap so that nobody still waiting in this round moves to where the round has passed.
+    /// Removes an entry of `live` without moving an unprobed member behind the cursor.
     fn take_live(&mut self, place: u32) {
         let mut hole = place as usize;
         if hole < self.cursor {
@@ -428,7 +427,7 @@ impl MemberTable {
         self.slots[id.at()].as_mut().expect("ids in use point at members").place = place as u32;
     }
 
-    /// Node ids belong to the one that is not dead, else to the first.
+    /// Indexes a node ID. A live member takes precedence; otherwise the first one keeps it.
     fn claim_id(&mut self, profile: &Profile, id: SlotId) {
         let Some(node_id) = profile.id() else { return };
         let holder = self.by_id.get(&node_id).and_then(|held| self.slots[held.at()].as_ref());

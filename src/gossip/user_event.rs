@@ -1,4 +1,4 @@
-//! User events: fired by anyone, told to everyone, taken at most once by each (Serf's user events).
+//! User events, as in Serf: any member can fire one, and each member delivers it at most once.
 
 use super::broadcasts::Queued;
 use super::frame::{EventSummary, MissingEvents, SyncFrame};
@@ -16,37 +16,36 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most bytes of text and payload in one event or question: it has to travel in one datagram.
+/// Maximum bytes of text and payload in an event or query, which must fit in one datagram.
 pub const MAX_SAID: usize = 1024;
 
-/// Events heard this lately are offered in syncs to those who missed them, as far as they are remembered. Older ones
-/// are no news.
+/// How long a buffered event is offered in syncs to members that missed it.
 const OFFERED_FOR: Duration = Duration::from_secs(3600);
 
-/// Whom something is for: regular expressions found in names; empty is everybody.
+/// Filters of an event or query, as unanchored regular expressions. An empty one matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
-    /// Nodes with such names, and with such member tags: see [`Scope::node_and_member_tags`].
+    /// Filter on node names and member tags; see [`Scope::node_and_member_tags`].
     pub node: String,
-    /// Nodes with a service of such a name.
+    /// Filter on the names of a node's services.
     pub service: String,
-    /// With such a tag on that service.
+    /// Filter on the tags of that service.
     pub tag: String,
 }
 
-/// Begins a node filter that also has filters of member tags, and names the version of that form. No regular expression
-/// begins so. An agent that does not know the form therefore takes the event to be for nobody, but still passes it on
-/// and keeps its place in the order. A new kind of message could not be sent while one such agent is in the pool.
+/// Versioned prefix of a node filter that includes member tag filters. It is an invalid regular expression, so an older
+/// agent matches nothing but still rebroadcasts and orders the event. A new message type could not be sent while such
+/// an agent is in the pool.
 const MEMBER_TAGS: &str = ")tags1\n";
 
 impl Scope {
-    /// Narrows it by filters of member tags, each a line that is not empty.
+    /// Adds member tag filters. Each must be a single non-empty line.
     #[must_use]
     pub fn with_member_tags(self, filters: &[&str]) -> Scope {
         if filters.is_empty() { self } else { Scope { node: format!("{MEMBER_TAGS}{}\n\n{}", filters.join("\n"), self.node), ..self } }
     }
 
-    /// The expression for names of nodes, and the filters of member tags.
+    /// Splits the node filter into the name expression and the member tag filters.
     pub fn node_and_member_tags(&self) -> (&str, Vec<&str>) {
         match self.node.strip_prefix(MEMBER_TAGS).and_then(|rest| rest.split_once("\n\n")) {
             Some((filters, node)) => (node, filters.split('\n').collect()),
@@ -59,22 +58,21 @@ impl Scope {
     }
 }
 
-/// One event.
+/// A user event, as broadcast.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserEvent {
-    /// Chosen at random by whoever fired it (a version 4 UUID).
+    /// A random version 4 UUID, chosen by the origin.
     pub id: u128,
-    /// Its logical time: later than that of every event its origin had heard.
+    /// Lamport time: later than that of every event that the origin had seen.
     pub at: u64,
     /// The event's name, which the sender chose.
     pub name: String,
-    /// More about it.
+    /// Opaque payload.
     #[serde(with = "octets")]
     pub payload: Bytes,
-    /// Whom it concerns. Everybody hears it and passes it on.
+    /// Filters. Members that do not match still rebroadcast the event.
     pub scope: Scope,
-    /// What its origin had been told of when it fired it, at most [`MAX_AFTER`], as far as one of them does not come
-    /// after another: it is told after these.
+    /// Direct causal dependencies, at most [`MAX_AFTER`]. The event is delivered after them.
     pub after: Vec<EventMark>,
 }
 
@@ -83,7 +81,7 @@ impl UserEvent {
         (self.at, self.id)
     }
 
-    /// How it is told from others of its time in few bytes.
+    /// A compact reference to this event.
     pub fn brief(&self) -> EventMark {
         (self.at, (self.id >> 96) as u32)
     }
@@ -94,7 +92,7 @@ impl UserEvent {
     }
 }
 
-/// An event and when it was heard.
+/// An event and its arrival time.
 #[derive(Debug)]
 pub(super) struct ReceivedEvent {
     event: Arc<UserEvent>,
@@ -107,16 +105,16 @@ impl ReceivedEvent {
     }
 }
 
-/// A key of the queue of what is to be told.
+/// The key of an event or query in the broadcast queue.
 pub(super) fn queue_key(id: u128) -> u64 {
     super::hash::mix((id >> 64) as u64 ^ super::hash::mix(id as u64))
 }
 
 impl Gossip {
-    /// Fires an event of ours. It is told by [`Output::Fired`] to us as to everybody else.
+    /// Fires a user event. It is also delivered locally, by [`Output::Fired`].
     ///
     /// # Panics
-    /// If it is longer than [`MAX_SAID`]: whoever takes it from a client refuses that.
+    /// If it is longer than [`MAX_SAID`]. The caller must reject such events.
     pub(super) fn fire(&mut self, now: Instant, mut event: UserEvent) {
         event.at = self.event_clock.tick();
         event.after = self.order.before(event.at);
@@ -125,7 +123,7 @@ impl Gossip {
         self.handle_event(now, Arc::new(event), None);
     }
 
-    /// An event, from wherever, or from the member at the address `sender_addr`.
+    /// Handles an event. `sender_addr` is the member that sent it, if known.
     pub(super) fn handle_event(&mut self, now: Instant, event: Arc<UserEvent>, sender_addr: Option<SocketAddr>) {
         if !event.is_fit() {
             self.stats.refused += 1;
@@ -140,7 +138,7 @@ impl Gossip {
         self.enqueue_event(now, event, sender_addr);
     }
 
-    /// Queues what everybody should hear behind the news of members.
+    /// Queues an event or query, at lower priority than membership updates.
     pub(super) fn broadcast_event(&mut self, now: Instant, id: u128, rumor: &Rumor) {
         if self.event_broadcasts.push(queue_key(id), encode_rumor(rumor)) == Queued::DroppedAnother {
             self.stats.shouts_dropped += 1;
@@ -148,17 +146,17 @@ impl Gossip {
         self.timers.spread.get_or_insert(self.timers.spread_again.max(now));
     }
 
-    /// Whether we are new to the pool we are about to meet: what happened in it before is none of our business.
+    /// Whether we are new to the pool, and so should ignore its earlier events.
     pub(super) fn is_newcomer(&self) -> bool {
         self.table.len() == 1 && self.setup.homecoming == RejoinKind::New
     }
 
-    /// Whether we look for the pool of an earlier life, and have met nobody of it yet.
+    /// Whether we are rejoining after a restart and have not reached any member yet.
     pub(super) fn comes_back(&self) -> bool {
         self.table.len() == 1 && self.setup.homecoming == RejoinKind::Back
     }
 
-    /// What we know of events, in short.
+    /// Summarizes the events seen locally.
     pub(super) fn lore(&self, now: Instant) -> EventSummary {
         let held = self.offered(now).map(|event| event.brief()).collect();
         EventSummary { events: self.event_clock.last(), questions: self.query_clock.last(), floor: self.events.floor(), held }
@@ -168,7 +166,7 @@ impl Gossip {
         self.events.iter().filter(move |(_, heard)| now.since(heard.when) <= OFFERED_FOR).map(|(_, heard)| &heard.event)
     }
 
-    /// A peer that opened a sync: it is told what it missed; what we missed we fetch by a sync of our own.
+    /// Handles the event summary that opens a sync: sends what the peer lacks, and starts a sync for what we lack.
     pub(super) fn handle_event_summary(&mut self, now: Instant, id: StreamId, from: &NodeName, lore: &EventSummary, newcomer: bool) {
         let (clock, questions) = (self.event_clock.last(), self.query_clock.last());
         self.event_clock.witness(lore.events);
@@ -188,8 +186,7 @@ impl Gossip {
         }
     }
 
-    /// The answer to our lore. Whoever was a newcomer when it asked takes the time from it, and nothing of what was
-    /// before.
+    /// Handles the response to our summary. A newcomer adopts the Lamport time but skips earlier events.
     pub(super) fn handle_missing_events(&mut self, now: Instant, told: MissingEvents, newcomer: bool) {
         self.event_clock.witness(told.clock);
         self.query_clock.witness(told.questions);
@@ -201,7 +198,7 @@ impl Gossip {
         }
     }
 
-    /// A newcomer has learned what time it is: nothing of what was before is told to it, or waited for.
+    /// Sets a newcomer's starting time. Earlier events are neither delivered nor awaited.
     fn begin_at(&mut self, now: Instant, time: u64) {
         self.events.raise_floor(time);
         self.deliver_ready(now, OverdueEvent::Waits);

@@ -1,5 +1,5 @@
-//! Vivaldi (Dabek et al. 2004): from the round trips that probes measure anyway, where we lie. With a height (section
-//! 5.4), an adjustment term and a pull towards the origin (Ledlie et al. 2007), and the parameters of Consul.
+//! Vivaldi network coordinates (Dabek et al. 2004), computed from probe round-trip times. Includes height (section
+//! 5.4), an adjustment term and gravity (Ledlie et al. 2007), with Consul's parameters.
 
 use crate::model::{Coordinate, DIMENSIONS};
 use rand::{RngExt, SeedableRng};
@@ -7,33 +7,33 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How wrong a coordinate is at first, and at most.
+/// Initial and maximum error estimate.
 const ERROR_MAX: f64 = 1.5;
-/// How much a measurement changes our error.
+/// Weight of a sample in the error estimate.
 const ERROR_WEIGHT: f64 = 0.25;
-/// How much a measurement moves us.
+/// Weight of a sample in the position.
 const MOVE_WEIGHT: f64 = 0.25;
-/// Measurements the adjustment is the mean of.
+/// Number of samples averaged for the adjustment term.
 const ADJUSTMENT_WINDOW: usize = 20;
-/// The least height, in seconds: it keeps heights from getting stuck at zero.
+/// Minimum height in seconds, so that heights do not get stuck at zero.
 const HEIGHT_MIN: f64 = 10e-6;
-/// Of so many measurements of one peer the median counts: one that was delayed does not.
+/// Size of the per-peer median filter, which discards a delayed sample.
 const LATENCY_FILTER: usize = 3;
-/// How far from the origin the pull towards it is as strong as a measurement, in seconds.
+/// Distance from the origin, in seconds, at which gravity is as strong as a sample.
 const GRAVITY_RHO: f64 = 150.0;
-/// Lengths below this are no length, in seconds.
+/// Distances below this many seconds count as zero.
 const ZERO: f64 = 1e-6;
-/// A longer round trip is no measurement.
+/// Longer round trips are discarded.
 const MAX_RTT: Duration = Duration::from_secs(10);
 
-/// Our own coordinate in the making.
+/// Estimator of the local coordinate.
 #[derive(Debug)]
 pub(super) struct Vivaldi {
     own: Coordinate,
     adjustments: VecDeque<f64>,
-    /// The last few round trips to each peer, by whatever names it, newest last.
+    /// Recent round-trip times per peer, newest last.
     latencies: BTreeMap<u64, VecDeque<f64>>,
-    /// For the direction in which two at the same place part.
+    /// Picks a direction when two coordinates coincide.
     rng: ChaCha8Rng,
     resets: u64,
 }
@@ -49,17 +49,17 @@ impl Vivaldi {
         }
     }
 
-    /// Where we lie.
+    /// The local coordinate.
     pub fn own(&self) -> Coordinate {
         self.own
     }
 
-    /// How often our coordinate had become no place, and we began anew.
+    /// How often the coordinate became invalid and was reset.
     pub fn resets(&self) -> u64 {
         self.resets
     }
 
-    /// A round trip to `peer` was measured, which says that it lies at `at`. Says whether it counted.
+    /// Applies a round-trip sample for `peer`, whose coordinate is `at`. Returns whether it was accepted.
     pub fn measure(&mut self, peer: u64, at: &Coordinate, rtt: Duration) -> bool {
         if at.check().is_err() || at.error < 0.0 || at.height < 0.0 || rtt > MAX_RTT {
             return false;
@@ -76,7 +76,7 @@ impl Vivaldi {
         true
     }
 
-    /// A peer is gone for good.
+    /// Drops the samples of a removed peer.
     pub fn forget(&mut self, peer: u64) {
         self.latencies.remove(&peer);
     }
@@ -93,7 +93,7 @@ impl Vivaldi {
         sorted[sorted.len() / 2]
     }
 
-    /// Moves us towards or away from a peer, the more the surer it is and the less sure we are.
+    /// Moves towards or away from a peer, weighted by our error relative to its error.
     fn step(&mut self, at: &Coordinate, rtt: f64) {
         let distance = self.own.seconds(at);
         let rtt = rtt.max(ZERO);
@@ -103,7 +103,7 @@ impl Vivaldi {
         self.push(MOVE_WEIGHT * weight * (rtt - distance), at);
     }
 
-    /// What our distances lack on average, half of it: the other half is the peer's.
+    /// Updates the adjustment term to half the mean residual; the peer accounts for the other half.
     fn adjust(&mut self, at: &Coordinate, rtt: f64) {
         if self.adjustments.len() == ADJUSTMENT_WINDOW {
             self.adjustments.pop_front();
@@ -112,7 +112,7 @@ impl Vivaldi {
         self.own.adjustment = self.adjustments.iter().sum::<f64>() / (2.0 * ADJUSTMENT_WINDOW as f64);
     }
 
-    /// Keeps the whole space from drifting away.
+    /// Applies gravity, which keeps the coordinates from drifting.
     fn fall(&mut self) {
         let away = origin().seconds(&self.own);
         let force = -(away / GRAVITY_RHO) * (away / GRAVITY_RHO);
@@ -131,7 +131,7 @@ impl Vivaldi {
         }
     }
 
-    /// The unit vector from `from` to us and how far that is; in any direction if we are at the same place.
+    /// Unit vector and distance from `from` to us. The direction is random if both coincide.
     fn direction_from(&mut self, from: &Coordinate) -> ([f64; DIMENSIONS], f64) {
         let between: [f64; DIMENSIONS] = std::array::from_fn(|n| self.own.vec[n] - from.vec[n]);
         let length = magnitude(&between);
@@ -148,7 +148,7 @@ fn magnitude(vec: &[f64; DIMENSIONS]) -> f64 {
     vec.iter().map(|part| part * part).sum::<f64>().sqrt()
 }
 
-/// Where everybody begins.
+/// The initial coordinate.
 fn origin() -> Coordinate {
     Coordinate { vec: [0.0; DIMENSIONS], error: ERROR_MAX, adjustment: 0.0, height: HEIGHT_MIN }
 }
@@ -162,8 +162,7 @@ mod tests {
 
     const PEERS: usize = 12;
 
-    /// Round trips of nodes that stand on two rows, 10 ms apart, with 2 ms between neighbours and 1 ms on each node's
-    /// own way.
+    /// Round trips of nodes in two rows, 10 ms apart, with 2 ms between neighbours and 1 ms on each access link.
     fn rtt(a: usize, b: usize) -> Duration {
         let place = |n: usize| ((n / 2) as f64 * 0.002, (n % 2) as f64 * 0.010);
         let ((ax, ay), (bx, by)) = (place(a), place(b));

@@ -1,4 +1,4 @@
-//! Who belongs in the WAN pool: servers, by their WAN port, and of one cluster for each datacenter.
+//! Admission to the WAN pool: only servers, on their WAN port, and only one cluster per datacenter name.
 
 use super::frame::LastingCondition;
 use super::member::{IdentityConflict, JoinRefusal};
@@ -13,7 +13,7 @@ pub const CLUSTER_TAG: &str = "dc_id";
 /// The cluster of each server, by its name in the WAN pool.
 pub type ClustersByServer = BTreeMap<NodeName, String>;
 
-/// The datacenter in a name of the WAN pool.
+/// The datacenter part of a WAN member name.
 fn datacenter_in(name: &NodeName) -> Option<&str> {
     name.as_str().rsplit_once('.').map(|(_, datacenter)| datacenter)
 }
@@ -46,8 +46,8 @@ impl Gossip {
         }
     }
 
-    /// A member of another cluster that has the name of `profile`'s datacenter. A failed or remembered one counts: it
-    /// may only be cut off. That the newcomer has its name proves nothing: many clusters have a `server-1`.
+    /// A member of another cluster with the same datacenter name as `profile`. Failed and remembered members count,
+    /// since they may only be partitioned. An equal node name proves nothing: many clusters have a `server-1`.
     fn rival_of(&self, profile: &Profile) -> Option<NodeName> {
         let cluster = profile.tags.get(CLUSTER_TAG)?;
         let staying = self.table.iter().filter(|slot| slot.mark() != LastingCondition::Left).map(|slot| &slot.profile);

@@ -1,4 +1,4 @@
-//! Nodes that come under a name that another one has.
+//! Nodes that join with a name that is already taken.
 
 use super::net::{Net, addr, name, setup, start};
 use crate::gossip::{Gossip, GossipInput, GossipOutput, GossipSetup, IdentityConflict, MemberStatus};
@@ -10,14 +10,13 @@ const fn secs(n: u64) -> Duration {
 }
 
 impl Net {
-    /// The process of a member is killed; its machine goes on.
+    /// Kills a member's process; its host stays up.
     fn kill(&mut self, n: usize) {
         self.machines.remove(&n);
         self.vacant.insert(n);
     }
 
-    /// A new node, with an empty disk and an address of its own, comes under the name of `called` and joins through
-    /// member 1.
+    /// Starts a node with an empty disk, a new address and the name of `called`, and joins it through member 1.
     fn come_as(&mut self, n: usize, called: usize) {
         self.machines.insert(n, Gossip::new(self.now, GossipSetup { name: name(called), ..setup(n) }));
         self.try_to_join(n);
@@ -27,7 +26,7 @@ impl Net {
         self.input(n, GossipInput::Join { ticket: n as u64, addrs: vec![addr(1)] });
     }
 
-    /// Where members 1 to 4 know the member of this name to be.
+    /// The address and status that members 1 to 4 have for this name.
     fn place_of(&self, called: usize) -> Vec<(SocketAddr, MemberStatus)> {
         let by = [1, 2, 3, 4].iter().map(|n| self.machines[n].member(&name(called)).expect("it is known"));
         let mut places: Vec<_> = by.map(|member| (member.addr(), member.status)).collect();
@@ -72,7 +71,7 @@ fn one_pod_after_the_other_has_the_name() {
         assert_eq!(net.place_of(5), [(addr(next), MemberStatus::Alive)]);
         last = next;
     }
-    // This one dies before it is let in, and the one after it is.
+    // This one dies before it is admitted; the next one is admitted.
     net.kill(last);
     net.come_as(18, 5);
     net.run_for(secs(1));

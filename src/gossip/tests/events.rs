@@ -1,4 +1,4 @@
-//! User events: everybody, once, in logical time; after a cut too; never what was before one came.
+//! User events reach every member once, in Lamport order, also after a partition. New members get no earlier events.
 
 use super::net::{Net, addr, drain, machine_among, packets, start, tell};
 use crate::gossip::packet::Rumor;
@@ -16,7 +16,7 @@ fn fire(net: &mut Net, by: usize, id: u128, name: &str) {
     net.input(by, GossipInput::Fire { event: event(id, name) });
 }
 
-/// What each member heard, in its order.
+/// The events delivered to each member, in order.
 fn heard(net: &Net) -> BTreeMap<usize, Vec<(u64, String)>> {
     let mut heard: BTreeMap<usize, Vec<(u64, String)>> = net.machines.keys().map(|n| (*n, Vec::new())).collect();
     for (n, output) in &net.outputs {

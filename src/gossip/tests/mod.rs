@@ -1,4 +1,4 @@
-//! Whole machines, stepped.
+//! Tests that step complete gossip state machines.
 
 mod claimants;
 mod events;

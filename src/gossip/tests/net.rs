@@ -1,5 +1,4 @@
-//! A few machines and a network without chance: every message takes a millisecond. Links can be cut, separately for UDP
-//! and TCP.
+//! A few members on a deterministic network with 1 ms latency. Links can be cut separately for UDP and TCP.
 
 use crate::config::GossipTuning;
 use crate::gossip::frame::{self, SyncFrame};
@@ -73,12 +72,12 @@ pub fn claim(kind: ClaimKind, about: usize, incarnation: u64, by: usize) -> Rumo
     Rumor::Claim(Claim { kind, about: name(about), incarnation, by: name(by) })
 }
 
-/// Gives the machine rumors in one datagram from member `from`, and returns what it says.
+/// Feeds rumors in one datagram from member `from`, and returns the outputs.
 pub fn tell(machine: &mut Gossip, now: Instant, from: usize, rumors: Vec<Rumor>) -> Vec<GossipOutput> {
     say(machine, now, from, None, rumors)
 }
 
-/// Gives the machine a packet from member `from`, and returns what it says.
+/// Feeds a packet from member `from`, and returns the outputs.
 pub fn say(machine: &mut Gossip, now: Instant, from: usize, head: Option<ProbeMessage>, rumors: Vec<Rumor>) -> Vec<GossipOutput> {
     let bytes = packet::encode(&Packet { head, rumors }).into();
     machine.handle(now, GossipInput::Datagram { from: addr(from), bytes });
@@ -90,7 +89,7 @@ pub fn drain(machine: &mut Gossip) -> Vec<GossipOutput> {
     std::iter::from_fn(|| machine.poll_output()).collect()
 }
 
-/// Runs the machine's own timers up to `until`, as nobody answers, and returns what it says.
+/// Runs the timers up to `until` with no peer responding, and returns the outputs.
 pub fn pass(machine: &mut Gossip, until: Instant) -> Vec<GossipOutput> {
     let mut said = Vec::new();
     while let Some(due) = machine.poll_timeout().filter(|due| due.at <= until) {
@@ -130,13 +129,13 @@ pub struct Net {
     /// One-way cuts.
     pub udp_cut: BTreeSet<(usize, usize)>,
     pub tcp_cut: BTreeSet<(usize, usize)>,
-    /// Members that stand still: neither timers nor messages reach them.
+    /// Stalled members: they get neither timers nor messages.
     pub frozen: BTreeSet<usize>,
-    /// Machines that run while nobody listens there: they say so.
+    /// Hosts that are up but refuse connections.
     pub vacant: BTreeSet<usize>,
     pub events: Vec<(Instant, usize, MemberEvent)>,
     pub outputs: Vec<(usize, GossipOutput)>,
-    /// What happened, one line each, but for probes that went well.
+    /// One line per step, except successful probes.
     pub trace: Vec<String>,
     queue: BTreeMap<(Instant, u64), (usize, usize, Delivery)>,
     order: u64,

@@ -1,4 +1,4 @@
-//! Events are told after what their origin had been told of; a missing one is asked for, and waited for a bounded time.
+//! Causal delivery: a missing dependency is fetched, and awaited for a bounded time.
 
 use super::net::{Net, addr, drain, machine_among, name, pass, setup, start, tell};
 use crate::gossip::packet::Rumor;
@@ -198,7 +198,7 @@ fn who_starts_alone_goes_on_with_its_clock_and_is_still_new_to_the_pool_it_finds
     assert_eq!(net.machines[&3].stats().event_time, 41, "all of the pool have the later clock");
 }
 
-/// Events of a few origins, each after some of the earlier ones, and an order in which they arrive, some of them twice.
+/// Events from a few origins with random dependencies, and an arrival order with duplicates.
 fn storm() -> impl Strategy<Value = (Vec<UserEvent>, Vec<usize>)> {
     let links = proptest::collection::vec(proptest::collection::vec(any::<proptest::sample::Index>(), 0..4), 1..40);
     let events = links.prop_map(|links| {

@@ -1,4 +1,4 @@
-//! Questions: everybody is asked once, answers come straight back, and the asker stops when all have spoken.
+//! Queries reach every member once, responses return directly, and the query ends when all have responded.
 
 use super::net::{Net, addr, machine_among, name, packets, say, start};
 use crate::gossip::packet::{ProbeMessage, Rumor};
@@ -10,7 +10,7 @@ fn ask(until: u8, relays: u8) -> QuestionSpec {
     QuestionSpec { name: "load".to_owned(), payload: b"?"[..].into(), scope: Scope::default(), patience: None, relays, until }
 }
 
-/// Everybody but `mute` answers as soon as it is asked, with its number.
+/// Every member except `mute` responds immediately with its number.
 fn answer_all(net: &mut Net, mute: &[usize]) {
     let mut seen = 0;
     for _ in 0..200 {

@@ -1,4 +1,4 @@
-//! Random news in random order: whatever arrives, and however it is shuffled, everybody ends up believing the same.
+//! Members converge on the same state for random messages in any order.
 
 use super::net::{alive, claim, machine_among, name, start, tell};
 use crate::gossip::Gossip;
@@ -6,7 +6,7 @@ use crate::gossip::packet::{ClaimKind, Rumor};
 use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::select;
 
-/// Members 2 to 4 are spoken of; member 1 listens.
+/// Messages about members 2 to 4, for member 1 to receive.
 fn news() -> impl Strategy<Value = Rumor> {
     let lasting = select(vec![ClaimKind::Failed, ClaimKind::Leaving, ClaimKind::Left]);
     prop_oneof![
@@ -15,7 +15,7 @@ fn news() -> impl Strategy<Value = Rumor> {
     ]
 }
 
-/// What is believed: incarnation and condition of each.
+/// Incarnation and state of each member.
 fn beliefs(machine: &Gossip) -> Vec<(u64, u8)> {
     (2..5).filter_map(|n| machine.member(&name(n))).map(|member| (member.incarnation, member.status.code())).collect()
 }
@@ -38,8 +38,8 @@ proptest! {
         }
     }
 
-    /// Of one incarnation, all claims together say the same in any order. Across incarnations the highest wins, once
-    /// the member itself has spoken at it: so each listener also hears every member's last word.
+    /// Claims commute within one incarnation. Across incarnations the highest wins once the member has announced it, so
+    /// each listener also receives every member's last alive message.
     #[test]
     fn the_order_of_news_does_not_matter((one, other) in shuffled(), last in any::<bool>()) {
         let listen = |news: Vec<Rumor>| {

@@ -11,7 +11,7 @@ fn rumors_in(outputs: &[GossipOutput]) -> Vec<Rumor> {
     packets(outputs).into_iter().flat_map(|(_, packet)| packet.rumors).collect()
 }
 
-/// What the machine tells in its next round.
+/// The rumors of the next gossip round.
 fn next_gossip(machine: &mut Gossip) -> Vec<Rumor> {
     let due = machine.poll_timeout().expect("news is told");
     assert_eq!(due.reason, "spread");
@@ -95,8 +95,7 @@ fn who_counts_as_dead_cannot_bury_the_living() {
 
 #[test]
 fn who_is_suspected_cannot_bury_the_living() {
-    // When two halves of a pool find one another again, each holds dead whom the other knows to live, and has begun to
-    // doubt the other half.
+    // When a partition heals, each half considers members dead that the other knows are alive, and suspects the rest.
     let mut machine = machine_among(1, &[2, 3, 4]);
     tell(&mut machine, start(), 4, vec![claim(ClaimKind::Suspect, 2, 0, 4), claim(ClaimKind::Failed, 3, 0, 2)]);
     assert_eq!(status(&machine, 3), MemberStatus::Alive);
@@ -107,8 +106,8 @@ fn who_is_suspected_cannot_bury_the_living() {
 
 #[test]
 fn who_missed_that_somebody_came_back_does_not_bury_it_again() {
-    // n2 failed and came back at incarnation 1. We missed that, and hear next that n3 suspects it, or that n4, which is
-    // suspected itself, calls it dead.
+    // n2 failed and came back at incarnation 1. We missed that, and then learn that n3 suspects it, or that n4, which
+    // is suspected itself, calls it dead.
     for claims in [vec![claim(ClaimKind::Suspect, 2, 1, 3)], vec![claim(ClaimKind::Suspect, 4, 0, 3), claim(ClaimKind::Failed, 2, 1, 4)]] {
         let mut machine = machine_among(1, &[2, 3, 4]);
         tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 0, 3)]);
@@ -124,7 +123,7 @@ fn who_missed_that_somebody_came_back_does_not_bury_it_again() {
 #[test]
 fn a_member_restarted_without_memory_is_alive_to_all_again() {
     let mut net = Net::formed(5);
-    // It had refuted a few times, then it was found dead.
+    // It refuted a few times and was then declared dead.
     for n in 1..=4 {
         let news = vec![alive(5, 7), claim(ClaimKind::Failed, 5, 7, n)];
         tell(net.machines.get_mut(&n).unwrap(), start(), n, news);

@@ -1,4 +1,4 @@
-//! One small story in full: three strangers meet, one is cut off and given up, comes back and speaks up.
+//! A full trace: three nodes join, and one is partitioned, declared failed, reconnects and refutes.
 
 use super::net::{Net, addr};
 use crate::gossip::GossipInput;

@@ -140,7 +140,7 @@ fn a_member_that_missed_a_broadcast_is_put_right_within_seconds() {
     let mut net = Net::formed(4);
     net.run_for(Duration::from_secs(40));
     let before = net.machines[&1].stats().syncs;
-    // Nobody but n1 hears of it.
+    // Only n1 receives it.
     let hearer = net.machines.get_mut(&1).unwrap();
     tell(hearer, net.now, 3, vec![alive(3, 7)]);
     hearer.broadcasts.clear();
@@ -157,7 +157,7 @@ fn a_sync_tells_of_a_death_as_a_suspicion_only() {
     let mut net = Net::formed(3);
     let believer = net.machines.get_mut(&1).unwrap();
     tell(believer, start(), 3, vec![claim(ClaimKind::Failed, 3, 0, 1)]);
-    // Only the sync is to tell of it.
+    // Only the sync may spread it.
     believer.broadcasts.clear();
     believer.timers.spread = None;
     net.input(2, GossipInput::Join { ticket: 1, addrs: vec![addr(1)] });

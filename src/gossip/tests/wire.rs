@@ -118,7 +118,7 @@ fn what_an_older_release_wrote_is_refused_not_guessed_at() {
     let frame = frame::encode(&SyncFrame::Ack);
     for (mut bytes, decoded) in [(packet, packet_error as fn(&[u8]) -> Option<DecodeError>), (frame, frame_error)] {
         assert_eq!(decoded(&bytes), None);
-        // Behind the envelope's mark.
+        // The byte after the envelope marker.
         bytes[1] = retired;
         assert_eq!(decoded(&bytes), Some(DecodeError::Retired { found: retired }));
     }
