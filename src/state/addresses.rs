@@ -1,27 +1,26 @@
-//! Which row is at an address: what a reverse look-up asks (RFC 1035 section 3.5).
+//! Index by IP address, for reverse DNS lookups (RFC 1035 section 3.5).
 
 use equivalent::{Comparable, Equivalent};
 use imbl::OrdSet;
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
-/// Rows, by their keys, in the order of the addresses they are at. What is at no address, or at a name, is not among
-/// them.
+/// Row keys ordered by IP address. Rows with no address or with a host name are omitted.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct AddressIndex<K: Ord>(OrdSet<(IpAddr, K)>);
 
-/// Less than every row at the address, greater than those at a lower one.
+/// Range bound that sorts just before the rows at an address.
 struct AddressBound(IpAddr);
 
 impl<K: Ord + Clone> AddressIndex<K> {
-    /// A row is at the address that `text` writes, if it writes one.
+    /// Indexes a row, if `text` is an IP address.
     pub(super) fn put(&mut self, text: &str, key: K) {
         if let Ok(address) = text.parse() {
             self.0.insert((address, key));
         }
     }
 
-    /// It is there no more.
+    /// Removes a row from the index.
     pub(super) fn take(&mut self, text: &str, key: K) {
         if let Ok(address) = text.parse() {
             self.0.remove(&(address, key));

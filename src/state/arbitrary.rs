@@ -1,4 +1,4 @@
-//! Random commands for the tests of whatever stands on the state: few names, so that they meet.
+//! Proptest strategies for commands. They use few names, so that commands collide.
 
 use super::acl::{AclCommand, AclLinks, AclWrite, PolicySpec, RoleSpec, TokenIds, TokenSpec};
 use super::autopilot::AutopilotSettings;
@@ -16,7 +16,7 @@ fn a_name() -> impl Strategy<Value = NodeName> {
     "[abA]".prop_map(|name| NodeName::parse(&name).unwrap())
 }
 
-/// Ids that begin with `a` or `b`: they can be told by their beginning.
+/// IDs that start with `a` or `b`, for lookups by prefix.
 fn an_id() -> impl Strategy<Value = NodeId> {
     (0u128..4).prop_map(|n| NodeId::from_u128([0xaa << 120, 0xab << 120, 0xba << 120, 0xbb << 120][n as usize]))
 }
@@ -56,7 +56,7 @@ fn a_check() -> impl Strategy<Value = CheckSpec> {
     prop_oneof![3 => own, 1 => Just(CheckSpec::serf_alive()), 1 => Just(CheckSpec::serf_failed())]
 }
 
-/// Checks of one registration: no id twice, so that what it leaves behind is all it did.
+/// Checks of one registration. IDs are distinct, so that the final state shows every change.
 fn some_checks() -> impl Strategy<Value = Vec<CheckSpec>> {
     vec(a_check(), 0..3).prop_map(|mut checks| {
         checks.sort_by(|one, other| one.id.cmp(&other.id));

@@ -1,39 +1,39 @@
-//! Autopilot's settings: one row, replicated so that every leader follows the same.
+//! Autopilot's configuration: one replicated row, so that it survives leader changes.
 
 use super::{Condition, Reply};
 use crate::model::{Index, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How the leader looks after the servers.
+/// Autopilot's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutopilotSettings {
-    /// Remove failed servers once others have taken their place.
+    /// Remove failed servers once they have been replaced.
     pub cleanup_dead_servers: bool,
-    /// A server silent for longer is unhealthy.
+    /// A server without contact for longer is unhealthy.
     pub last_contact_threshold: Duration,
-    /// A server further behind than so many entries is unhealthy.
+    /// A server that lags by more log entries is unhealthy.
     pub max_trailing_logs: u64,
-    /// Cleaning up never leaves fewer voters.
+    /// Cleanup never leaves fewer voters.
     pub min_quorum: u32,
-    /// How long a server must be healthy before it votes.
+    /// How long a server must be healthy before it becomes a voter.
     pub server_stabilization_time: Duration,
-    /// Kept for clients, without effect here.
+    /// Stored for compatibility; has no effect.
     pub redundancy_zone_tag: String,
-    /// Kept for clients, without effect here.
+    /// Stored for compatibility; has no effect.
     pub disable_upgrade_migration: bool,
-    /// Kept for clients, without effect here.
+    /// Stored for compatibility; has no effect.
     pub upgrade_version_tag: String,
 }
 
-/// The row.
+/// The stored configuration with its indexes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutopilotRow {
-    /// What was set.
+    /// The current configuration.
     pub settings: AutopilotSettings,
-    /// When it was first set.
+    /// Index of the first write.
     pub create_index: Index,
-    /// When it was last set.
+    /// Index of the last write.
     pub modify_index: Index,
 }
 
@@ -44,12 +44,12 @@ pub struct AutopilotTable {
 }
 
 impl AutopilotTable {
-    /// The settings, once they were set.
+    /// The configuration, if it has been written.
     pub fn row(&self) -> Option<&AutopilotRow> {
         self.row.as_ref()
     }
 
-    /// The last change.
+    /// Index of the last change.
     pub fn index(&self) -> Index {
         self.row.as_ref().map_or(0, |row| row.modify_index)
     }

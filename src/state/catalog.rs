@@ -1,4 +1,4 @@
-//! What catalog commands do: nodes, the instances on them and the checks of both change together.
+//! Applies catalog commands, which change nodes, service instances and checks together.
 
 use super::checks::{Check, CheckSpec};
 use super::node_key::{NodeKey, fold};
@@ -11,14 +11,14 @@ use crate::state::nodes::NodeSpec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Why a registration was refused; nothing of it was done.
+/// Why a registration was rejected. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 enum RegistrationRefusal {
     #[error(transparent)]
     NameTaken(#[from] NameTaken),
     #[error("failed inserting check: Missing service registration on node {:?}", node.as_str())]
     NoService { node: NodeName },
-    /// The API lets none through. It would take the node's checks, whose service ID is empty, for its own.
+    /// An empty service ID, which the API never allows. It would claim the node's checks, whose service ID is empty.
     #[error("an instance must have an ID")]
     NoInstanceId,
 }
@@ -39,8 +39,8 @@ pub(super) fn apply(state: &mut State, at: AppliedAt, command: &CatalogCommand, 
     Reply::Done
 }
 
-/// Applies what an agent wrote, if it is not superseded. Once it was looked at, what its agent had given up before is
-/// refused, whatever came of it.
+/// Applies an agent's write unless it is superseded. Whatever its result, the agent's abandoned older writes are
+/// rejected from then on.
 pub(super) fn apply_ordered(
     state: &mut State,
     at: AppliedAt,
@@ -61,7 +61,7 @@ pub(super) fn apply_ordered(
     reply
 }
 
-/// One command at work.
+/// Context for applying one command.
 pub(super) struct CatalogEdit<'a> {
     state: &'a mut State,
     at: AppliedAt,
@@ -91,7 +91,7 @@ impl CatalogEdit<'_> {
             (NodeUpdate::Skip, Some(slot)) => NodeChange::of(slot),
             (NodeUpdate::Skip, None) | (NodeUpdate::Apply, _) => nodes::plan(self.state, node)?,
         };
-        // The last thing that can fail. From here on rows change, and a refused registration must leave none changed.
+        // Last fallible step. Rows change from here on, and a rejected registration must change none.
         self.owners_are_there(&plan, node, service, checks)?;
         let home = self.seat(plan);
         if let Some(service) = service {
@@ -103,12 +103,12 @@ impl CatalogEdit<'_> {
         Ok(())
     }
 
-    /// Creates or updates a node alone.
+    /// Creates or updates only the node.
     pub(super) fn put_node(&mut self, node: &NodeSpec) -> Result<(), String> {
         self.register(node, NodeUpdate::Apply, None, &[]).map_err(|refusal| refusal.to_string())
     }
 
-    /// Creates or updates an instance on a node that is there.
+    /// Creates or updates an instance on an existing node.
     pub(super) fn put_service_on(&mut self, node: &NodeName, spec: &ServiceSpec) -> Result<(), String> {
         let home = self.home_of(node)?;
         if spec.id.is_empty() {
@@ -118,7 +118,7 @@ impl CatalogEdit<'_> {
         Ok(())
     }
 
-    /// Creates or updates a check on a node, or of an instance on it, that is there.
+    /// Creates or updates a check of an existing node or instance.
     pub(super) fn put_check_on(&mut self, node: &NodeName, spec: &CheckSpec) -> Result<(), String> {
         let home = self.home_of(node)?;
         if !spec.service_id.is_empty() && self.state.services.at(&home.folded, &spec.service_id).is_none() {
@@ -133,7 +133,7 @@ impl CatalogEdit<'_> {
         slot.map(|slot| slot.home.clone()).ok_or_else(|| "Missing node registration".to_owned())
     }
 
-    /// Every instance that a check names is on the node, or comes with it.
+    /// Verifies that each check's instance exists on the node or is part of this registration.
     fn owners_are_there(
         &self,
         plan: &NodeChange,
@@ -151,14 +151,14 @@ impl CatalogEdit<'_> {
         }
     }
 
-    /// Carries out a plan; gives the node's home.
+    /// Executes a plan and returns the node's key.
     fn seat(&mut self, plan: NodeChange) -> Arc<NodeKey> {
-        // A new machine takes the name of a dead one: what was registered there must not pass to it.
+        // A new node takes the name of a dead one, and must not inherit its registrations.
         if let Some(replaced) = &plan.replaced {
             self.remove_node(replaced);
         }
         let existing = plan.existing;
-        // `NodeUpdate::Skip`: an agent that knows its node to be there does not write its row again.
+        // `NodeUpdate::Skip`: the existing row is left as it is.
         let Some(spec) = plan.spec else {
             return existing.expect("only a node that is there stays as it is").home;
         };
@@ -177,17 +177,17 @@ impl CatalogEdit<'_> {
         home
     }
 
-    /// The row of a node changed: so did what is told of its instances.
+    /// Marks a node's instances as changed, since their results include the node's row.
     fn note_node_of_services(&mut self, home: &NodeKey) {
         for name in self.state.services.names_on(&home.folded) {
             self.state.services.note_rows(&name, (&home.folded, None), self.index, self.touched);
         }
     }
 
-    /// A node was renamed: its instances and checks go with it.
+    /// Moves the instances and checks of a renamed node.
     ///
     /// Every row holds its node's name and its key (the name in lower case), and the indexes are ordered by that key.
-    /// So each row is written anew under the new key. Example, node `n1` becomes `n2` and has `web` with one check:
+    /// So each row is rewritten under the new key. Example, node `n1` becomes `n2` and has `web` with one check:
     ///
     /// | step | instances of `web` | why here |
     /// |---|---|---|
@@ -196,11 +196,11 @@ impl CatalogEdit<'_> {
     /// | move the check | `n2/web`, without its check | |
     /// | `seat_checks` | `n2/web`, with its check | an instance carries its own checks, for health reads |
     ///
-    /// `N1` becoming `n1` keeps the key: the new row replaces the old one, and nothing may be taken away afterwards.
+    /// `N1` becoming `n1` keeps the key: the new row replaces the old one, and nothing may be removed afterwards.
     fn move_rows(&mut self, old: &NodeKey, home: &Arc<NodeKey>) {
         let services: Vec<Arc<Service>> = self.state.services.on(&old.folded).cloned().collect();
         let checks: Vec<Arc<Check>> = self.state.checks.on(&old.folded).cloned().collect();
-        // In with the new before out with the old: a name with its only instance here is not gone in between.
+        // Insert before removing, so that a service whose only instance is here never disappears.
         for row in &services {
             self.state.services.put(Arc::new(row.moved(home.clone(), self.index)));
         }
@@ -208,8 +208,8 @@ impl CatalogEdit<'_> {
             services.iter().for_each(|row| self.state.services.take(row, self.index));
         }
         for row in &checks {
-            // Out before in: when `N1` becomes `n1` both rows have one key, and taking the old one last would take the
-            // new one.
+            // Remove first: when `N1` becomes `n1` both rows have the same key, so removing last would delete the new
+            // one.
             self.state.checks.take(row);
             self.state.checks.put(Arc::new(row.moved(home.clone(), self.index)));
             self.state.histories.move_to(home, row);
@@ -248,7 +248,7 @@ impl CatalogEdit<'_> {
         let mut listed = self.state.pools.users_of(&label) == 1;
         if let Some(old) = &existing {
             listed |= self.release(old);
-            // The instance is now called something else: whoever watches the old name must see it go.
+            // The instance moved to another service name, so watchers of the old name must be woken.
             if old.folded_name() != row.folded_name() {
                 self.state.services.take(old, self.index);
                 self.state.services.note_rows(old.folded_name(), (&home.folded, Some(old.id())), self.index, self.touched);
@@ -263,13 +263,13 @@ impl CatalogEdit<'_> {
         }
     }
 
-    /// Gives back what a row shared; whether its label goes with it.
+    /// Releases a row's interned parts. Returns whether it was the last user of its label.
     fn release(&mut self, row: &Service) -> bool {
         row.release(&mut self.state.pools);
         self.state.pools.users_of(&row.shape.label) == 0
     }
 
-    /// The checks of an instance show its name and tags.
+    /// Updates the service name and tags that an instance's checks repeat.
     fn relabel_checks(&mut self, home: &Arc<NodeKey>, service: &Service) {
         let checks: Vec<Arc<Check>> = self.state.checks.of(&home.folded, service.id()).cloned().collect();
         for row in checks {
@@ -303,19 +303,19 @@ impl CatalogEdit<'_> {
         let row = Arc::new(row);
         self.state.checks.put(row.clone());
         self.note_check(&row);
-        // In the same command: nobody sees the check critical while its lock is still held.
+        // In the same command, so that no reader sees the check critical while its lock is still held.
         if *row.status() == CheckStatus::Critical {
             self.end_sessions_on(&row);
         }
     }
 
-    /// A check can no longer be stood on.
+    /// Invalidates the sessions that depend on a check.
     fn end_sessions_on(&mut self, row: &Check) {
         let ids = self.state.sessions.on_check(&row.home.folded, &row.id);
         sessions::end_all(self.state, self.at, ids, self.touched);
     }
 
-    /// A check came, changed or went: so did the health of what it counts for.
+    /// Marks the health of everything that a check affects as changed.
     fn note_check(&mut self, row: &Check) {
         self.state.seat_checks(&row.home.folded, row.service_id());
         match row.service_id() {
@@ -352,7 +352,7 @@ impl CatalogEdit<'_> {
         services.iter().for_each(|row| self.remove_service(row));
         let checks: Vec<Arc<Check>> = self.state.checks.of(folded, "").cloned().collect();
         checks.iter().for_each(|row| self.remove_check(row));
-        // Checks were removed first and ended the sessions that stand on them. These stand on the node alone.
+        // Removing the checks already invalidated their sessions. These depend only on the node.
         let left = self.state.sessions.on(folded);
         sessions::end_all(self.state, self.at, left, self.touched);
         self.state.nodes.take(slot, self.index, self.touched);

@@ -1,4 +1,4 @@
-//! What can be done to the replicated state. These shapes are written to the log and travel between agents.
+//! Commands of the replicated state machine. These types are stored in the Raft log and sent between agents.
 
 use super::acl::{AclCommand, AclRow};
 use super::autopilot::AutopilotSettings;
@@ -15,104 +15,103 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A command and the leader's wall clock when it was proposed: the only time the state ever learns.
+/// A command with the leader's wall-clock time, which is the state machine's only source of time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Stamped {
     /// When the leader proposed it.
     pub at: Timestamp,
-    /// What to do.
+    /// The change to apply.
     pub command: Command,
 }
 
 /// One change to the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Changes nothing.
+    /// A no-op.
     Nothing,
     /// Changes the KV store.
     Kv(KvCommand),
     /// Changes nodes and checks.
     Catalog(CatalogCommand),
-    /// Changes autopilot's settings. Answered [`Reply::Took`].
+    /// Changes autopilot's settings. Returns [`Reply::Took`].
     Autopilot {
-        /// All settings anew.
+        /// The complete new settings.
         settings: AutopilotSettings,
-        /// What must hold, or nothing is changed.
+        /// Precondition for the write.
         condition: Condition,
     },
     /// Creates or ends a session.
     Session(SessionCommand),
-    /// Ends what nobody renewed in time: the leader's own, many at once. Answered [`Reply::Done`].
+    /// Leader-internal: applies a batch of timer expirations. Returns [`Reply::Done`].
     Expire(Vec<Expiry>),
-    /// Changes the KV store only while a lock is held, on any key. Answered as the change is, or [`Reply::LockLost`].
+    /// A KV write fenced by a lock on any key. Returns the write's reply, or [`Reply::LockLost`].
     Fenced {
-        /// The lock's token.
+        /// The lock's fencing token.
         token: LockToken,
-        /// What to do.
+        /// The write.
         then: KvCommand,
     },
-    /// All of these in order, or none. Answered [`Reply::Txn`].
+    /// Applies the operations in order, atomically. Returns [`Reply::Txn`].
     Txn(Vec<TxnOp>),
-    /// Notes where nodes lie in the network; those that are not in the catalog are left out.
+    /// Updates network coordinates. Nodes that are not in the catalog are ignored.
     Locate(Vec<Located>),
-    /// Puts another state in place.
+    /// A step of a snapshot restore.
     Restore(RestoreCommand),
     /// Changes prepared queries.
     Query(QueryCommand),
-    /// Changes what an agent keeps in the catalog of its own node, unless that has been superseded: then the answer is
-    /// [`Reply::Superseded`].
+    /// An agent's catalog write for its own node. Returns [`Reply::Superseded`] if it is outdated.
     Ordered {
-        /// Its place among the agent's writes.
+        /// Position among the agent's writes.
         order: WriteOrder,
         /// The change.
         command: CatalogCommand,
     },
-    /// Puts a format level in force: the leader's own, once every server reads it. Answered [`Reply::Done`].
+    /// Leader-internal: raises the format level once every server supports it. Returns [`Reply::Done`].
     RaiseFormat(FormatLevel),
     /// Changes tokens, policies or roles.
     Acl(AclCommand),
-    /// Makes the next key of a sequence. Answered [`Reply::Created`], or [`Reply::Locked`] for a lock.
+    /// Creates a sequential key. Returns [`Reply::Created`], or [`Reply::Locked`] for a lock.
     Sequence {
-        /// Only while this lock is held.
+        /// If set, the write requires this lock to be held.
         fence: Option<LockToken>,
         /// The write, whose key is the prefix of the new one.
         write: KvCommand,
     },
-    /// Gives the cluster an ID unless it has one: the leader's own. Answered [`Reply::Done`].
+    /// Leader-internal: sets the cluster ID unless there is one. Returns [`Reply::Done`].
     NameCluster(u64),
 }
 
-/// The place of a write among all that one agent ever sends.
+/// The position of a write among all writes of one agent.
 ///
-/// An agent that does not learn what came of a write gives it up and may want another thing meanwhile; the write itself
-/// may lie at a server that was cut off, and arrive at any time. So each says which older ones are still waited for:
-/// once it has been applied, every other older one is refused.
+/// An agent abandons a write whose outcome it does not learn, but a partitioned server may still deliver that write at
+/// any time. So each write lists the older ones that are still awaited. Once it is applied, all other older writes are
+/// rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteOrder {
     /// The agent's node.
     pub node: NodeId,
-    /// Grows with every start of the agent; below [`u64::MAX`].
+    /// Restart counter of the agent; below [`u64::MAX`].
     pub life: u64,
-    /// Grows with every write of a life.
+    /// Sequence number within one `life`.
     pub number: u64,
-    /// Older writes of the same life that the agent had not given up when it sent this one. None is about anything that
-    /// this one is about. At most [`super::MAX_OPEN_WRITES`].
+    /// Older writes of the same `life` that were still awaited when this one was sent. None touches the same rows as
+    /// this one. At most [`super::MAX_OPEN_WRITES`].
     pub open: Vec<u64>,
 }
 
-/// When a conditional write takes effect.
+/// Precondition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// In any case.
+    /// Unconditional.
     Always,
-    /// Only if there is nothing yet.
+    /// The row must not exist.
     Absent,
-    /// Only if what is there was last changed at this index (`cas=`). Nothing ever has index 0.
+    /// The row's modify index must equal this (`cas=`). No row has index 0.
     At(Index),
 }
 
 impl Condition {
-    /// The condition `cas=index` states for a write: index 0 asks that there be nothing yet.
+    /// The condition for a write with `cas=index`. Index 0 requires that the row not exist.
     pub const fn of_write(cas: Index) -> Condition {
         match cas {
             0 => Condition::Absent,
@@ -120,7 +119,7 @@ impl Condition {
         }
     }
 
-    /// Whether it holds for what was last changed at `existing`.
+    /// Whether the condition holds for a row with modify index `existing`.
     pub fn holds(self, existing: Option<Index>) -> bool {
         match self {
             Condition::Always => true,
@@ -130,77 +129,76 @@ impl Condition {
     }
 }
 
-/// A change to the KV store. All but reaping and locking are answered [`Reply::Took`].
+/// A change to the KV store. All except reaping and locking return [`Reply::Took`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum KvCommand {
-    /// Writes a key. The same value and flags again change nothing, no index either.
+    /// Writes a key. Writing the same value and flags is a no-op and changes no index.
     Put {
         /// The key to write.
         key: Key,
-        /// Its value.
+        /// The new value.
         #[serde(with = "octets")]
         value: Bytes,
-        /// The client's own 64 bits.
+        /// Opaque client flags.
         flags: u64,
-        /// Only then; otherwise the answer is `Took(false)`.
+        /// If it does not hold, the reply is `Took(false)`.
         condition: Condition,
     },
-    /// Deletes a key. Deleting what is not there takes effect, whatever the condition.
+    /// Deletes a key. Deleting a missing key succeeds, whatever the condition.
     Delete {
         /// The key to delete.
         key: Key,
-        /// Only then; otherwise the answer is `Took(false)`.
+        /// If it does not hold, the reply is `Took(false)`.
         condition: Condition,
     },
     /// Deletes every key with this prefix.
     DeleteTree {
-        /// Text that the keys begin with; empty is all of them.
+        /// An empty prefix matches all keys.
         prefix: Key,
     },
-    /// Writes a key that is deleted when `ttl` is over, unless it is written again or refreshed until then. The same
-    /// again begins its time anew. A write of another kind makes it stay.
+    /// Writes a key that is deleted after `ttl` unless it is rewritten or refreshed. An identical write restarts the
+    /// TTL; a write of another kind removes it.
     PutFor {
         /// The key to write.
         key: Key,
-        /// Its value.
+        /// The new value.
         #[serde(with = "octets")]
         value: Bytes,
-        /// The client's own 64 bits.
+        /// Opaque client flags.
         flags: u64,
-        /// Only then; otherwise the answer is `Took(false)`.
+        /// If it does not hold, the reply is `Took(false)`.
         condition: Condition,
-        /// How long it lives.
+        /// Time to live.
         ttl: Duration,
     },
-    /// Locks a key for a session and writes it: answered [`Reply::Locked`]. The one that holds it writes it without
-    /// being counted again. `Took(false)` if another holds it, or the lock-delay of one that did is not over; refused
-    /// if there is no such session.
+    /// Acquires a key's lock for a session and writes the key. Returns [`Reply::Locked`], or `Took(false)` if another
+    /// session holds it or a lock-delay is running. Reacquiring does not raise the lock index. Rejected if the session
+    /// does not exist.
     Lock {
         /// The key to lock.
         key: Key,
-        /// Its value.
+        /// The new value.
         #[serde(with = "octets")]
         value: Bytes,
-        /// The client's own 64 bits.
+        /// Opaque client flags.
         flags: u64,
         /// The session that will hold the lock.
         session: SessionId,
     },
-    /// Gives the lock back and writes the key; others can lock it at once. `Took(false)` if the session does not hold
-    /// it.
+    /// Releases the lock, without lock-delay, and writes the key. `Took(false)` if the session does not hold it.
     Unlock {
         /// The key to unlock.
         key: Key,
-        /// Its value.
+        /// The new value.
         #[serde(with = "octets")]
         value: Bytes,
-        /// The client's own 64 bits.
+        /// Opaque client flags.
         flags: u64,
         /// The session that holds the lock.
         session: SessionId,
     },
-    /// Forgets a slice of the deletions that are too old by the command's stamp ([`super::kv::TOMBSTONE_LIFE`]) or too
-    /// many, and clears a slice of the rows of deleted prefixes.
+    /// Reaps a batch of tombstones that are too old ([`super::kv::TOMBSTONE_LIFE`]) or too many, and frees a batch of
+    /// rows from prefix deletions.
     ReapTombstones,
 }
 
@@ -208,12 +206,11 @@ pub enum KvCommand {
 #[expect(clippy::large_enum_variant, reason = "registrations are nearly all there is of these")]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CatalogCommand {
-    /// Creates or updates a node, an instance on it and checks of either, all or nothing. What is the same already
-    /// changes no index.
+    /// Atomically creates or updates a node, an instance and checks. Unchanged rows keep their indexes.
     Register {
         /// The node.
         node: NodeSpec,
-        /// Whether a node that is there is changed.
+        /// Whether an existing node is updated.
         update: NodeUpdate,
         /// An instance on it.
         service: Option<ServiceSpec>,
@@ -222,54 +219,54 @@ pub enum CatalogCommand {
     },
     /// Removes a node with all that belongs to it.
     DeregisterNode {
-        /// Which, compared without case.
+        /// Node name, case-insensitive.
         node: NodeName,
-        /// Only if it has this id: a new machine may have taken the name since the decision.
+        /// Only if the node has this ID: a new node may have taken the name in the meantime.
         only_id: Option<NodeId>,
     },
     /// Removes one instance with its checks.
     DeregisterService {
-        /// Whose, compared without case.
+        /// Node name, case-insensitive.
         node: NodeName,
         /// The id of the instance to remove.
         service: String,
     },
     /// Removes one check.
     DeregisterCheck {
-        /// Whose, compared without case.
+        /// Node name, case-insensitive.
         node: NodeName,
         /// The id of the check to remove.
         check: String,
     },
 }
 
-/// Whether a registration changes a node that is there (`SkipNodeUpdate`).
+/// Whether a registration updates an existing node (`SkipNodeUpdate`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeUpdate {
-    /// Its row becomes what was registered.
+    /// Overwrite the node's row.
     Apply,
-    /// It stays as it is; one that is missing is created.
+    /// Leave an existing node unchanged; create a missing one.
     Skip,
 }
 
-/// What came of a command.
+/// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Done, nothing to say.
+    /// Applied, with no further result.
     Done,
     /// Whether a conditional change took effect.
     Took(bool),
-    /// Refused by the state, with the text for the client.
+    /// Rejected by the state machine, with the error message for the client.
     Refused(String),
-    /// The session has the lock; its token.
+    /// The lock was acquired, with this fencing token.
     Locked(LockToken),
-    /// The lock that was to vouch for the change is no longer held; nothing was done. The text says what became of it.
+    /// The fencing lock is no longer held, so nothing was changed. The text gives the reason.
     LockLost(String),
-    /// What came of a transaction.
+    /// The result of a transaction.
     Txn(TxnReply),
-    /// Nothing was done: the agent had given the write up, or its node was removed since.
+    /// Not applied: the agent had abandoned the write, or its node has since been removed.
     Superseded {
-        /// No write of this life, or of one before, is taken for certain.
+        /// Writes from this `life` or an earlier one may be rejected.
         life: u64,
     },
     /// The token, policy or role as it was written.
@@ -279,10 +276,10 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// What came of a command that is answered [`Reply::Done`] or [`Reply::Took`]: whether it took effect.
+    /// Converts [`Reply::Done`] or [`Reply::Took`] to whether the command took effect.
     ///
     /// # Errors
-    /// The state's text, if it refused.
+    /// The error message, if the command was rejected.
     pub fn settled(self) -> Result<bool, String> {
         match self {
             Reply::Done | Reply::Locked(_) | Reply::Acl(_) | Reply::Created(_) => Ok(true),

@@ -1,4 +1,4 @@
-//! Where nodes lie in the network, as their agents said last. A node that is not in the catalog lies nowhere.
+//! Network coordinates, as last reported by each agent. Only nodes in the catalog have one.
 
 use super::nodes::fold;
 use super::{IndexMarks, State};
@@ -7,41 +7,41 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A node and where it lies.
+/// A node and its network coordinate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Located {
     /// The node's name.
     pub node: NodeName,
-    /// Where it lies.
+    /// The last reported coordinate.
     pub coordinate: Coordinate,
 }
 
-/// The table.
+/// The table of network coordinates.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Coordinates {
-    /// By the node's name in lower case.
+    /// Keyed by lowercase node name.
     pub(super) rows: OrdMap<Arc<str>, Arc<Located>>,
-    /// The last change.
+    /// Index of the last change.
     pub(super) index: Index,
 }
 
 impl Coordinates {
-    /// Where the node of this name lies, compared without case.
+    /// The coordinate of a node, by case-insensitive name.
     pub fn get(&self, node: &str) -> Option<&Arc<Located>> {
         self.rows.get(&fold(node))
     }
 
-    /// All of them, by name.
+    /// All coordinates, ordered by node name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Located>> {
         self.rows.values()
     }
 
-    /// How current an answer about any of them is.
+    /// Index marks for any read of coordinates.
     pub fn marks(&self) -> IndexMarks {
         IndexMarks::at(self.index)
     }
 
-    /// The node is gone.
+    /// Drops the coordinate of a removed node.
     pub(super) fn forget(&mut self, folded: &str, index: Index, touched: &mut Touched) {
         if self.rows.remove(folded).is_some() {
             self.index = index;
@@ -50,7 +50,7 @@ impl Coordinates {
     }
 }
 
-/// Takes what agents said, for nodes that are there. What is the same already changes no index.
+/// Stores reported coordinates of existing nodes. Unchanged ones change no index.
 pub(super) fn set(state: &mut State, index: Index, said: &[Located], touched: &mut Touched) {
     for one in said {
         let Some(node) = state.nodes.get(one.node.as_str()) else { continue };

@@ -1,22 +1,19 @@
-//! Names with dots by their ends: `db.example.com` lies below `example.com` and `com`, as DNS sees it.
+//! Suffix index of dotted names: as in DNS, `db.example.com` is below `example.com` and `com`.
 
 use imbl::OrdSet;
 use std::sync::Arc;
 
-/// Names with dots, each written backwards, so that those with one end stand together. Names without dots lie below
-/// nothing and are not among them.
+/// Dotted names, reversed so that those with a common suffix are adjacent. Names without dots are omitted.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct DottedNames(OrdSet<Arc<str>>);
 
 impl DottedNames {
-    /// A name is there.
     pub(super) fn put(&mut self, name: &str) {
         if name.contains('.') {
             self.0.insert(backwards(name));
         }
     }
 
-    /// It is there no more.
     pub(super) fn take(&mut self, name: &str) {
         if name.contains('.') {
             self.0.remove(&backwards(name));
@@ -29,7 +26,6 @@ impl DottedNames {
         self.0.range(start.clone()..).take_while(move |name| name.starts_with(&*start)).map(|name| name.chars().rev().collect())
     }
 
-    /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

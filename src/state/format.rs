@@ -1,4 +1,4 @@
-//! The format level in force, and which one a command needs.
+//! The cluster's active format level, and the level that each command requires.
 
 use super::acl::AclCommand;
 use super::restore::RestoreCommand;
@@ -10,15 +10,15 @@ use crate::model::FormatLevel;
 const FIRST: FormatLevel = FormatLevel::FIRST;
 
 impl State {
-    /// The format level in force: every server of the cluster reads what needs no more. It never falls.
+    /// The active format level, which every server supports. It never decreases.
     pub fn format(&self) -> FormatLevel {
         self.format
     }
 }
 
-/// The lists below name every variant, so that a new one cannot be added without saying which level it needs.
+/// The matches below are exhaustive, so that a new variant must declare its level.
 impl Command {
-    /// The format level that whoever reads this command must know.
+    /// The format level required to decode this command.
     pub fn needs(&self) -> FormatLevel {
         match self {
             Command::Nothing | Command::Autopilot { .. } | Command::Locate(_) => FIRST,
@@ -46,7 +46,7 @@ impl Command {
                 | AclCommand::DeleteRole(_),
             ) => FormatLevel::ACL,
             Command::NameCluster(_) | Command::Acl(AclCommand::Replicate(_)) => FormatLevel::FEDERATION,
-            // Whoever does not read the level must not take part any more.
+            // Servers that do not support the level must stop participating.
             Command::RaiseFormat(level) => *level,
         }
     }
@@ -104,7 +104,7 @@ impl TxnOp {
 }
 
 impl TxnRead {
-    /// The format level that whoever reads this operation must know.
+    /// The format level required to decode this operation.
     pub const fn needs(&self) -> FormatLevel {
         match self {
             TxnRead::Get { .. }

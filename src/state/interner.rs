@@ -1,4 +1,4 @@
-//! Equal parts of rows are kept once: a table holds a million rows of a few hundred shapes.
+//! Interns the common parts of rows: a million rows typically have only a few hundred distinct shapes.
 
 use super::checks::CheckShape;
 use super::services::{InstanceLabel, SharedService};
@@ -7,10 +7,10 @@ use imbl::OrdMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Texts up to this many bytes are worth looking for: longer ones (the output of a check) rarely repeat.
+/// Maximum length in bytes of an interned string. Longer ones, such as check output, rarely repeat.
 const SHORT: usize = 64;
 
-/// Parts in use, each with how many rows use it. A function of the rows: nothing stays that no row has.
+/// Interned values with reference counts. A value is dropped with the last row that uses it.
 #[derive(Debug, PartialEq)]
 pub(super) struct Interner<T: ?Sized + Ord>(OrdMap<Interned<T>, u32>);
 
@@ -50,7 +50,7 @@ impl<T: ?Sized + Ord> Default for Interner<T> {
 }
 
 impl<T: ?Sized + Ord> Interner<T> {
-    /// The part equal to `part`, for one more row.
+    /// Interns `part` and increments its count.
     fn take<'a>(&mut self, part: &'a T) -> Arc<T>
     where
         Arc<T>: From<&'a T>,
@@ -65,12 +65,12 @@ impl<T: ?Sized + Ord> Interner<T> {
         part.0
     }
 
-    /// How many rows have the part.
+    /// Number of rows that use `part`.
     fn users(&self, part: &T) -> u32 {
         self.0.get(&PartKey(part)).copied().unwrap_or(0)
     }
 
-    /// One row less has the part.
+    /// Decrements the count of `part`.
     fn release(&mut self, part: &T) {
         let Some(users) = self.0.get_mut(&PartKey(part)) else { return };
         *users -= 1;
@@ -80,7 +80,7 @@ impl<T: ?Sized + Ord> Interner<T> {
     }
 }
 
-/// The parts of all rows of the catalog.
+/// The interners of all catalog rows.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct RowInterner {
     texts: Interner<str>,
@@ -99,17 +99,17 @@ impl RowInterner {
         self.labels.take_shared(&shared.clone(), || shared)
     }
 
-    /// How many instances are labelled so.
+    /// Number of instances with this label.
     pub(super) fn users_of(&self, label: &InstanceLabel) -> u32 {
         self.labels.users(label)
     }
 
-    /// How many instances use any label.
+    /// Number of instances over all labels.
     pub(super) fn instances(&self) -> u64 {
         self.labels.0.values().map(|users| u64::from(*users)).sum()
     }
 
-    /// Every name in use, in order, with the tags of all its labels, sorted and once each.
+    /// Every service name, in order, with the sorted union of its tags.
     pub(super) fn tags_by_name(&self) -> impl Iterator<Item = (Arc<str>, Vec<Arc<str>>)> {
         let mut labels = self.labels.0.keys().map(|part| &part.0).peekable();
         std::iter::from_fn(move || {

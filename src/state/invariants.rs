@@ -1,8 +1,8 @@
-//! What holds between the tables after every command.
+//! Cross-table invariants that hold after every command.
 //!
-//! The state keeps many things twice so that reads are cheap: a row in several orders, an instance beside its checks, a
-//! lock in the key and in the session. [`State::check_invariants`] compares the copies. Tests, fuzz targets and the
-//! simulator call it; it looks at every row.
+//! The state is denormalized for cheap reads: rows are in several indexes, instances carry their checks, and a lock is
+//! recorded in both key and session. [`State::check_invariants`] compares the copies. It scans every row, and is called
+//! by tests, fuzz targets and the simulator.
 
 use super::State;
 use super::checks::CheckTable;
@@ -17,7 +17,7 @@ impl State {
     /// Checks all rows against the indexes, timers and counts that are derived from them.
     ///
     /// # Panics
-    /// If any of them disagree: the state is wrong, whatever command made it so.
+    /// If any of them disagree.
     pub fn check_invariants(&self) {
         if self.kv.has_detached_rows() {
             let mut cleared = self.clone();
@@ -34,7 +34,7 @@ impl State {
         self.check_timers();
     }
 
-    /// Instances, checks and sessions stand on nodes that are there.
+    /// Instances, checks and sessions belong to existing nodes.
     fn check_owners(&self) {
         for row in self.services.iter() {
             assert!(self.nodes.at(&row.home.folded).is_some(), "instance {} is on a node that is not there", row.id());
@@ -50,7 +50,7 @@ impl State {
         assert_eq!(self.pools.instances(), self.services.len() as u64, "each instance uses one shared label");
     }
 
-    /// A lock is written down in its key and in its session, and both say the same.
+    /// Keys and sessions agree on who holds each lock.
     fn check_holders(&self) {
         let mut locked = 0;
         for entry in self.kv.entries.values() {
@@ -62,7 +62,7 @@ impl State {
         assert_eq!(self.sessions.held.values().map(imbl::OrdSet::len).sum::<usize>(), locked, "sessions hold only keys that say so");
     }
 
-    /// A timer runs for each row that ends by itself, and for nothing else.
+    /// Exactly the rows that expire have a timer.
     fn check_timers(&self) {
         let mut wanted = BTreeMap::new();
         self.kv.add_timers(&mut wanted);
@@ -71,7 +71,7 @@ impl State {
     }
 }
 
-/// How long each row lives that ends by itself.
+/// The lifetime of each expiring row.
 type Lengths = BTreeMap<Timer, std::time::Duration>;
 
 fn check_lengths(timers: &Timers, wanted: &Lengths) {

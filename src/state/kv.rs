@@ -1,4 +1,4 @@
-//! Keys and values.
+//! The KV store.
 
 mod entry;
 mod history;
@@ -29,27 +29,26 @@ use tree_delete::DetachedRows;
 pub struct Kv {
     pub(super) entries: EntryTable,
     detached: DetachedRows,
-    /// The oldest first.
+    /// Oldest first.
     pub(super) tree_tombstones: Arc<Vec<TreeTombstone>>,
     tombstone_bytes: usize,
     pub(super) tombstones: OrdMap<Key, Index>,
-    /// The tombstones by age: every command that deleted something, with its time and keys. A key deleted again since
-    /// has a later tombstone.
+    /// Tombstones grouped by the deleting command, oldest first. A key deleted again also has a later one.
     pub(super) tombstone_batches: OrdMap<Index, TombstoneBatch>,
-    /// The last change of anything.
+    /// Index of the last change.
     pub(super) index: Index,
-    /// The highest index among the tombstones forgotten.
+    /// The highest index among reaped tombstones.
     pub(super) reaped: Index,
     pub(super) history: History,
 }
 
-/// What the entries of the KV store are bound to.
+/// The other tables that a KV write must update.
 pub(super) struct LinkedTables<'a> {
     pub(super) sessions: &'a mut Sessions,
     pub(super) timers: &'a mut Timers,
 }
 
-/// What a key is to be.
+/// The desired content of a key.
 #[derive(Clone, Copy)]
 struct KeyWrite<'a> {
     key: &'a Key,
@@ -59,29 +58,29 @@ struct KeyWrite<'a> {
 }
 
 impl KeyWrite<'_> {
-    /// Whether `entry` is so already, for as long as it is asked to be.
+    /// Whether `entry` already has this content and TTL.
     fn is_in(&self, entry: &Entry) -> bool {
         self.ttl.is_none() && entry.ttl().is_none() && *entry.value == *self.value && entry.flags == self.flags
     }
 }
 
 impl Kv {
-    /// How many keys there are.
+    /// Number of keys.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are none.
+    /// Whether the store is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.len() == 0
     }
 
-    /// Changes whenever the answer about any prefix does, or its index.
+    /// Changes whenever the result or index of any prefix read does.
     pub fn version(&self) -> (Index, Index) {
         (self.index, self.reaped)
     }
 
-    /// What is remembered of its changes.
+    /// The recent changes.
     pub fn history(&self) -> &History {
         &self.history
     }
@@ -91,12 +90,12 @@ impl Kv {
         self.entries.get(key)
     }
 
-    /// The entries whose keys begin with `prefix`, in the order of their bytes.
+    /// The entries under `prefix`, in byte order.
     pub fn below<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = &'a Arc<Entry>> {
         self.entries.below(prefix)
     }
 
-    /// How current an answer about one key is: its own index, or the table's if it is not there.
+    /// Index marks for a read of one key: its modify index, or the table's if it is missing.
     pub fn marks_of_key(&self, key: &[u8]) -> IndexMarks {
         match self.entries.get(key) {
             Some(entry) => IndexMarks::at(entry.modify_index),
@@ -107,13 +106,12 @@ impl Kv {
         }
     }
 
-    /// How current an answer about all keys with `prefix` is, given the latest `modify_index` among them (0 if there
-    /// are none).
+    /// Index marks for a read of `prefix`. `latest` is the highest `modify_index` under it, or 0.
     pub fn marks_below(&self, prefix: &Key, latest: Index) -> IndexMarks {
         self.marks_among(prefix, latest, |_| true)
     }
 
-    /// The same, where only some of the deleted keys count.
+    /// Like `marks_below`, but considers only the deleted keys for which `counts` is true.
     pub fn marks_among(&self, prefix: &Key, latest: Index, counts: impl Fn(&Key) -> bool) -> IndexMarks {
         let tombstoned =
             self.tombstones.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix)).filter(|(key, _)| counts(key));
@@ -166,8 +164,8 @@ impl Kv {
         }
     }
 
-    /// Writes if the condition holds; says whether it does. The same again without a TTL changes nothing; with one, its
-    /// time begins anew.
+    /// Writes if the condition holds, and returns whether it did. An identical write is a no-op, except that it
+    /// restarts a TTL.
     fn write(
         &mut self,
         index: Index,
@@ -185,7 +183,7 @@ impl Kv {
         holds
     }
 
-    /// Puts an entry in with what `hold` says of its lock. Who holds it is written down by the caller.
+    /// Stores an entry with the lock state `hold`. The caller records the lock in the session.
     fn put(&mut self, index: Index, write: KeyWrite<'_>, hold: LockAndTtl, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
         let (key, create_index) = match self.entries.get(write.key) {
             Some(entry) => (entry.key.clone(), entry.create_index),
@@ -205,7 +203,7 @@ impl Kv {
         touched.add(Topic::Key(key));
     }
 
-    /// Deletes keys that are there.
+    /// Deletes existing keys.
     pub(super) fn delete(&mut self, at: AppliedAt, keys: Vec<Key>, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
         for key in keys.iter() {
             let Some(hold) = self.entries.get(key).and_then(|entry| entry.hold.as_deref()) else { continue };

@@ -1,8 +1,8 @@
-//! Floor 1: the replicated state. [`State::apply`] is the only mutation; it is a function of the state, the index and
-//! the stamped command.
+//! Layer 1: the replicated state machine. [`State::apply`] is the only mutation, and is a deterministic function of the
+//! state, the index and the stamped command.
 //!
-//! One file a table. A new table adds a field to [`State`], a [`Command`], its [`crate::model::Topic`]s and a kind of
-//! section in `snapshot`.
+//! Each table has its own module. A new table adds a field to [`State`], a [`Command`], its [`crate::model::Topic`]s
+//! and a section kind in `snapshot`.
 
 pub mod acl;
 mod addresses;
@@ -46,7 +46,7 @@ use crate::model::{FormatLevel, Index, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Detached rows that any command clears. The leader clears larger slices, but only as long as it has such rows itself.
+/// Detached rows cleared by every command. The leader proposes larger batches, but only while it has such rows itself.
 const CLEARED_IN_PASSING: usize = 32;
 
 /// All tables. Cloning is cheap and gives an immutable view.
@@ -70,34 +70,34 @@ pub struct State {
     lineage: restore::Lineage,
     cluster: Option<u64>,
     format: FormatLevel,
-    /// Apart, since it is there only while one is under way.
+    /// Boxed, since it exists only during a restore.
     restoring: Option<Box<restore::RestoreInProgress>>,
 }
 
-/// When a command is applied.
+/// The context in which a command is applied.
 #[derive(Debug, Clone, Copy)]
 struct AppliedAt {
-    /// Its place in the log.
+    /// The command's index.
     index: Index,
-    /// The time that the leader stamped on the command.
+    /// The leader's timestamp.
     at: Timestamp,
-    /// The format level in force.
+    /// The active format level.
     format: FormatLevel,
 }
 
-/// How current an answer is.
+/// The indexes of a read result, for blocking queries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexMarks {
-    /// What the client is told (`X-Consul-Index`). It never goes back while the state lives.
+    /// The index reported to the client (`X-Consul-Index`). It never decreases for one state.
     pub index: Index,
-    /// The last change of exactly what was asked, as far as it is remembered; at most `index`. A blocking query waits
-    /// while this is at most the client's index: for an absent key `index` is the whole table's and would end the wait
-    /// with every unrelated write.
+    /// The last known change of exactly the requested data; at most `index`. A blocking query waits while this does not
+    /// exceed the client's index. `index` would not do: for a missing key it is the table's, and rises with every
+    /// unrelated write.
     pub changed: Index,
 }
 
 impl IndexMarks {
-    /// The same for both.
+    /// Sets both to `index`.
     pub const fn at(index: Index) -> IndexMarks {
         IndexMarks { index, changed: index }
     }
@@ -162,7 +162,7 @@ impl State {
         self.kv.apply(at, command, &mut bonds, touched)
     }
 
-    /// Ends what the leader saw expire, unless it was set anew since.
+    /// Applies the leader's expirations, skipping timers that were reset since.
     fn expire(&mut self, at: AppliedAt, expired: &[timers::Expiry], touched: &mut Touched) -> Reply {
         for expiry in expired {
             if !self.timers.stands(expiry) {
@@ -171,7 +171,7 @@ impl State {
             match &expiry.timer {
                 timers::Timer::Session(id) => sessions::end(self, at, *id, touched),
                 timers::Timer::LockDelay(id) => sessions::end_lock_delay(self, *id, touched),
-                // The timer of a key that went with a large prefix.
+                // The key was removed by a bulk prefix deletion.
                 timers::Timer::Key(key) if self.kv.get(key).and_then(|entry| entry.ttl()).is_none() => {
                     self.timers.clear(&expiry.timer, touched)
                 }
@@ -184,8 +184,7 @@ impl State {
         Reply::Done
     }
 
-    /// Puts the checks of an instance, or of the node itself if `service_id` is empty, where readers of its row find
-    /// them.
+    /// Refreshes the checks stored with an instance, or with the node if `service_id` is empty.
     fn seat_checks(&mut self, folded: &str, service_id: &str) {
         let own: checks::OwnChecks = self.checks.of(folded, service_id).cloned().collect();
         match service_id {
@@ -207,7 +206,7 @@ impl State {
             .max(self.restored_at())
     }
 
-    /// What tells this cluster from another with the same datacenter name. A restore does not change it.
+    /// The ID that distinguishes clusters with the same datacenter name. A restore does not change it.
     pub fn cluster(&self) -> Option<u64> {
         self.cluster
     }
@@ -237,7 +236,7 @@ impl State {
         &self.services
     }
 
-    /// The names of services, in order, with the tags of their instances, sorted and once each.
+    /// The service names, in order, each with the sorted union of its instances' tags.
     pub fn services_listed(&self) -> impl Iterator<Item = (Arc<str>, Vec<Arc<str>>)> {
         self.pools.tags_by_name()
     }
@@ -247,7 +246,7 @@ impl State {
         &self.checks
     }
 
-    /// The last changes of the checks.
+    /// Recent status changes of the checks.
     pub fn histories(&self) -> &checks::CheckHistories {
         &self.histories
     }
@@ -257,7 +256,7 @@ impl State {
         &self.sessions
     }
 
-    /// What ends by itself.
+    /// Timers of sessions, key TTLs and lock-delays.
     pub fn timers(&self) -> &timers::Timers {
         &self.timers
     }
@@ -267,7 +266,7 @@ impl State {
         &self.autopilot
     }
 
-    /// Where nodes lie in the network.
+    /// The nodes' network coordinates.
     pub fn coordinates(&self) -> &coordinates::Coordinates {
         &self.coordinates
     }

@@ -1,16 +1,16 @@
-//! The form in which names are compared, and a node's name as its rows carry it.
+//! Case folding of node and service names.
 
 use crate::model::NodeName;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The form in which names of nodes are compared.
+/// Folds a node name for comparison.
 pub fn fold(name: &str) -> Arc<str> {
     name.to_lowercase().into()
 }
 
-/// The form in which names of services are compared. Most are in it as they are written.
+/// Folds a service name for comparison. Most are already folded and are borrowed.
 pub fn folded(name: &str) -> Cow<'_, str> {
     match name.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
         true => Cow::Borrowed(name),
@@ -18,7 +18,7 @@ pub fn folded(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// The same of a name that is shared.
+/// Like `folded`, for a shared name.
 pub(super) fn folded_shared(name: &Arc<str>) -> Arc<str> {
     match folded(name) {
         Cow::Borrowed(_) => name.clone(),
@@ -26,7 +26,7 @@ pub(super) fn folded_shared(name: &Arc<str>) -> Arc<str> {
     }
 }
 
-/// A node's name and the form it is compared in: one for all rows of the node.
+/// A node's name and its folded form, shared by all rows of the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "NodeName", into = "NodeName")]
 pub(crate) struct NodeKey {

@@ -1,7 +1,6 @@
 //! The catalog's nodes.
 //!
-//! Names are unique without regard to case; ids are unique; a node that comes back with its id under another name was
-//! renamed.
+//! Names are unique, ignoring case, and so are IDs. Registering a known ID under a new name renames the node.
 
 use super::addresses::AddressIndex;
 use super::checks::{Check, OwnChecks, SERF_HEALTH};
@@ -18,59 +17,59 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What is registered about a node.
+/// The registered fields of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSpec {
-    /// Its identity; nodes registered by hand may have none.
+    /// Manually registered nodes may have no ID.
     pub id: Option<NodeId>,
-    /// Its name.
+    /// Unique, ignoring case.
     pub name: NodeName,
-    /// Where it is: an address or a host name.
+    /// An IP address or host name.
     pub address: String,
-    /// Further addresses by their use (`lan`, `wan`, ..).
+    /// Additional addresses by tag (`lan`, `wan`, ..).
     pub tagged_addresses: BTreeMap<String, String>,
-    /// Pairs that mean something to the operator alone.
+    /// User-defined metadata.
     pub meta: BTreeMap<String, String>,
 }
 
-/// A row of the catalog.
+/// A node in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// What was registered.
+    /// The registered fields.
     pub spec: NodeSpec,
-    /// When it came to be.
+    /// Index at which the node was created.
     pub create_index: Index,
-    /// When the row last changed.
+    /// Index of the last modification.
     pub modify_index: Index,
 }
 
-/// A node and when what belongs to it last changed.
+/// A node with the indexes of its instances and checks.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct NodeSlot {
     pub(super) row: Arc<Node>,
-    /// Its name, for all its rows.
+    /// The name, shared by all rows of the node.
     pub(super) home: Arc<NodeKey>,
-    /// Its checks without those of its instances.
+    /// Node-level checks only.
     pub(super) own: OwnChecks,
-    /// When the row or one of its instances last changed.
+    /// Index of the last change to the node or its instances.
     pub(super) services: Index,
-    /// When one of its checks or of its instances' last changed, or the node came.
+    /// Index of the last change to any check on the node, or of the node's creation.
     pub(super) checks: Index,
 }
 
 /// The nodes of the catalog.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Nodes {
-    /// By name in lower case.
+    /// Keyed by lowercase name.
     pub(super) rows: OrdMap<Arc<str>, NodeSlot>,
-    /// From id to name in lower case.
+    /// From ID to lowercase name.
     pub(super) names: OrdMap<NodeId, Arc<str>>,
     by_address: AddressIndex<Arc<str>>,
     /// Names with dots, in lower case.
     pub(super) dotted: DottedNames,
-    /// Names that are no longer there.
+    /// Names of removed nodes.
     pub(super) gone: RemovedNames,
-    /// The last change of anything.
+    /// Index of the last change.
     pub(super) index: Index,
 }
 
@@ -86,17 +85,17 @@ pub struct NameTaken {
 }
 
 impl Nodes {
-    /// The node of that name, compared without case.
+    /// Looks up a node by case-insensitive name.
     pub fn get(&self, name: &str) -> Option<&Arc<Node>> {
         self.rows.get(&fold(name)).map(|slot| &slot.row)
     }
 
-    /// The node of that name, given in lower case.
+    /// Looks up a node by lowercase name.
     pub fn at(&self, folded: &str) -> Option<&Arc<Node>> {
         self.rows.get(folded).map(|slot| &slot.row)
     }
 
-    /// The node of that name, given in lower case, with its checks without those of its instances.
+    /// Looks up a node and its node-level checks by lowercase name.
     pub fn with_checks(&self, folded: &str) -> Option<(&Arc<Node>, &[Arc<Check>])> {
         self.rows.get(folded).map(|slot| (&slot.row, slot.own.as_slice()))
     }
@@ -106,13 +105,12 @@ impl Nodes {
         self.at(self.names.get(&id)?)
     }
 
-    /// The node of that name, or else with that id, or else the only one whose id begins so, given two characters or
-    /// more of it.
+    /// Looks up a node by name, then by ID, then by a unique ID prefix of at least two characters.
     pub fn find(&self, text: &str) -> Option<&Arc<Node>> {
         self.find_among(text, |_| true)
     }
 
-    /// The same as if there were only the nodes that count.
+    /// Like [`find`](Nodes::find), among the nodes for which `counts` is true.
     pub fn find_among(&self, text: &str, counts: impl Fn(&Node) -> bool) -> Option<&Arc<Node>> {
         self.get(text).filter(|node| counts(node)).or_else(|| {
             let mut within = self.names.range(NodeId::beginning(text)?).filter_map(|(_, name)| self.at(name)).filter(|node| counts(node));
@@ -125,12 +123,12 @@ impl Nodes {
         NodeId::beginning(text).is_some()
     }
 
-    /// All of them, by name.
+    /// All nodes, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.rows.values().map(|slot| &slot.row)
     }
 
-    /// Their names in lower case, in order.
+    /// The lowercase node names, in order.
     pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.rows.keys()
     }
@@ -150,32 +148,32 @@ impl Nodes {
         self.all_below(end).next()
     }
 
-    /// All of those.
+    /// All nodes whose lowercase names end with a dot and `end`.
     pub fn all_below(&self, end: &str) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
         self.dotted.below(&fold(end)).filter_map(|name| self.at(&name))
     }
 
-    /// How many there are.
+    /// Number of nodes.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there are none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// The last change of any row.
+    /// Index of the last change to any row.
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// How current an answer about a node that was looked for with [`find`](Nodes::find) and its instances is.
+    /// Index marks for a read of a node, looked up with [`find`](Nodes::find), and its instances.
     pub fn marks_of_found(&self, text: &str) -> IndexMarks {
         let folded = fold(text);
         match self.rows.get(&folded) {
             Some(slot) => IndexMarks::at(slot.services),
-            // What an id means can change with every node that comes or goes.
+            // Any added or removed node can change what an ID resolves to.
             None if self.may_be_id(text) => {
                 let found = self.find(text).and_then(|node| self.rows.get(&fold(node.spec.name.as_str())));
                 IndexMarks::at(found.map_or(self.index, |slot| slot.services.max(self.index)))
@@ -184,12 +182,12 @@ impl Nodes {
         }
     }
 
-    /// How current an answer about the checks of a node and its instances is. The name is in lower case.
+    /// Index marks for a read of all checks on the node with lowercase name `folded`.
     pub fn marks_of_checks(&self, folded: &str) -> IndexMarks {
         self.rows.get(folded).map_or_else(|| self.marks_of_none(folded), |slot| IndexMarks::at(slot.checks))
     }
 
-    /// How current an answer about all there is of a node is. The name is in lower case.
+    /// Index marks for a read of a node with its instances and checks. The name is lowercase.
     pub fn marks_of_whole(&self, folded: &str) -> IndexMarks {
         self.rows.get(folded).map_or_else(|| self.marks_of_none(folded), |slot| IndexMarks::at(slot.services.max(slot.checks)))
     }
@@ -207,7 +205,7 @@ impl Nodes {
         self.put(NodeSlot { row: Arc::new(node), home, own, services, checks });
     }
 
-    /// Puts a node in its place.
+    /// Inserts or replaces a node.
     pub(super) fn put(&mut self, slot: NodeSlot) {
         let (folded, row) = (slot.home.folded.clone(), slot.row.clone());
         if let Some(old) = self.rows.insert(folded.clone(), slot) {
@@ -217,7 +215,7 @@ impl Nodes {
         self.by_address.put(&row.spec.address, folded);
     }
 
-    /// Takes a row out, not what belongs to the node.
+    /// Removes a node's row, but not its instances and checks.
     pub(super) fn take(&mut self, slot: &NodeSlot, index: Index, touched: &mut Touched) {
         self.rows.remove(&slot.home.folded);
         self.dotted.take(&slot.home.folded);
@@ -236,7 +234,7 @@ impl Nodes {
         touched.add(Topic::Table(Table::Nodes));
     }
 
-    /// An instance on the node changed.
+    /// Records a change to an instance on the node.
     pub(super) fn note_service(&mut self, index: Index, folded: &Arc<str>, touched: &mut Touched) {
         if let Some(slot) = self.rows.get_mut(folded) {
             slot.services = index;
@@ -244,7 +242,7 @@ impl Nodes {
         touched.add(Topic::Node(folded.clone()));
     }
 
-    /// A check of the node or of one of its instances changed.
+    /// Records a change to any check on the node.
     pub(super) fn note_check(&mut self, index: Index, folded: &Arc<str>, touched: &mut Touched) {
         if let Some(slot) = self.rows.get_mut(folded) {
             slot.checks = index;
@@ -253,25 +251,25 @@ impl Nodes {
     }
 }
 
-/// What a registration makes of the nodes.
+/// The planned effect of a registration on the node table.
 #[derive(Debug)]
 pub(super) struct NodeChange {
-    /// A node that gives up its name, with all that belongs to it.
+    /// A node that loses its name and is removed with all its rows.
     pub(super) replaced: Option<NodeSlot>,
-    /// The node that is there already, perhaps under another name.
+    /// The existing node, possibly under another name.
     pub(super) existing: Option<NodeSlot>,
-    /// Its row as it is to be; `None` if it stays as it is.
+    /// The new row; `None` if unchanged.
     pub(super) spec: Option<NodeSpec>,
 }
 
 impl NodeChange {
-    /// The node is there and stays as it is.
+    /// A plan that leaves an existing node unchanged.
     pub(super) fn of(existing: NodeSlot) -> NodeChange {
         NodeChange { replaced: None, existing: Some(existing), spec: None }
     }
 }
 
-/// Decides without changing anything.
+/// Plans a registration without changing the state.
 pub(super) fn plan(state: &State, spec: &NodeSpec) -> Result<NodeChange, NameTaken> {
     let slots = &state.nodes.rows;
     let folded = fold(spec.name.as_str());
@@ -298,11 +296,11 @@ pub(super) fn plan(state: &State, spec: &NodeSpec) -> Result<NodeChange, NameTak
     Ok(NodeChange { replaced, existing, spec: (!same).then_some(spec) })
 }
 
-/// What becomes of a row whose name a node with another id wants.
+/// How to resolve a registration of a taken name with another ID.
 enum NameConflict {
-    /// It never had an id, so it was registered ahead of the agent: it is the agent's now.
+    /// The existing row has no ID, so it was registered ahead of the agent, which adopts it.
     Adopt,
-    /// Its machine failed: the new one takes the name, and what belonged to the old one goes.
+    /// The existing node failed. It is removed with its rows, and the new one takes the name.
     Replace,
 }
 
@@ -323,13 +321,13 @@ fn claim(state: &State, spec: &NodeSpec, id: NodeId, holder: &Node, renaming: bo
     })
 }
 
-/// Writes the row of a node; gives its home. What belongs to it is moved by the caller if the home is another.
+/// Writes a node's row and returns its key. If the key changed, the caller moves the node's other rows.
 pub(super) fn write(state: &mut State, index: Index, existing: Option<&NodeSlot>, spec: NodeSpec, touched: &mut Touched) -> Arc<NodeKey> {
     let same_home = existing.filter(|slot| slot.home.name == spec.name);
     let home = same_home.map_or_else(|| Arc::new(NodeKey::from(spec.name.clone())), |slot| slot.home.clone());
     if let Some(old) = existing.filter(|slot| slot.home.folded != home.folded) {
         state.nodes.take(old, index, touched);
-        // Its agent says again where it lies, under its new name.
+        // The agent reports its coordinate again under the new name.
         state.coordinates.forget(&old.home.folded, index, touched);
     }
     let same_slot = existing.filter(|slot| slot.home.folded == home.folded);

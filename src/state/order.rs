@@ -1,4 +1,4 @@
-//! Rows in an order of their own: a row is its own key, so a place costs a pointer.
+//! Ordered row sets. The key is derived from the row, so an index entry costs only a pointer.
 
 use equivalent::{Comparable, Equivalent};
 use imbl::OrdSet;
@@ -7,12 +7,12 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Bound;
 
-/// What rows are ordered by; shorter keys leave the rest empty.
+/// A sort key. Shorter keys leave the remaining parts empty.
 pub(super) type RowKey<'a> = (&'a str, &'a str, &'a str);
 
 /// An order of rows. A row's key never changes.
 pub(super) trait RowOrder {
-    /// A row, or what shares it.
+    /// A row, or a shared pointer to one.
     type Row: Clone;
 
     fn key(row: &Self::Row) -> RowKey<'_>;
@@ -48,7 +48,7 @@ impl<O: RowOrder> Ordered<O> {
         self.0.range::<_, SearchKey<'_>>(range).map(|item| &item.0)
     }
 
-    /// Puts a row in its place; the one that was there comes back.
+    /// Inserts a row and returns the one that it replaced.
     pub(super) fn put(&mut self, row: O::Row) -> Option<O::Row> {
         self.0.insert(Item(row, PhantomData)).map(|item| item.0)
     }
@@ -112,7 +112,7 @@ impl<O: RowOrder> PartialEq for Ordered<O>
 where
     O::Row: PartialEq,
 {
-    /// Whether the rows are the same, not only their keys.
+    /// Compares whole rows, not only keys.
     fn eq(&self, other: &Ordered<O>) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())
     }

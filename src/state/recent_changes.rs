@@ -1,4 +1,4 @@
-//! Where the catalog, and each large service, changed lately. With that a long list is updated without a scan.
+//! Recent changes of the catalog and of each large service, so that long lists can be updated without a scan.
 
 use super::State;
 use crate::model::simulation::bound;
@@ -6,19 +6,19 @@ use crate::model::{Index, Topic, Touched};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Fewer rows are scanned in a small part of the time that a write takes.
+/// Below this many rows, a scan takes a fraction of the time of a write.
 const LARGE_FROM: usize = 128;
-/// After changes to one row in so many, a scan is as quick as an update.
+/// Once one row in this many has changed, a scan is as fast as an incremental update.
 const ROWS_PER_CHANGE: usize = 32;
-/// The least and the most changes in one generation. A chain is dropped by recursion, so it must stay short.
+/// Minimum and maximum changes per generation. A chain is dropped recursively, so it must stay short.
 const GENERATION: (usize, usize) = (16, 1_024);
 
-/// Whether the changes of a service or catalog with so many rows are remembered.
+/// Whether changes are tracked for a service or catalog with this many rows.
 pub fn is_large(rows: usize) -> bool {
     rows >= bound("shared-answer", LARGE_FROM, 1)
 }
 
-/// An instance that came, changed or went, or all that is on one node.
+/// A changed instance, or a whole changed node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChangedPlace {
     /// The node's name in lower case.
@@ -27,10 +27,10 @@ pub struct ChangedPlace {
     pub id: Option<Arc<str>>,
 }
 
-/// Where one state stands among the changes of a service, or of the catalog.
+/// A state's position in the change log of a service or of the catalog.
 #[derive(Debug, Clone)]
 pub struct ChangeCursor {
-    /// The last restore, and the last change.
+    /// Indexes of the last restore and the last change.
     position: (Index, Index),
     recent: RecentChanges,
 }
@@ -41,12 +41,12 @@ impl ChangeCursor {
         self.position
     }
 
-    /// What differs at `other`, by node and ID, and nothing twice. `None` if some of it is forgotten. `other` may be
-    /// the older: readers on two threads do not take their views in order.
+    /// The differences from `other`, deduplicated and ordered by node and ID. `None` if some are no longer tracked.
+    /// `other` may be older, since readers on different threads can take views out of order.
     pub fn changes_to(&self, other: &ChangeCursor) -> Option<Vec<ChangedPlace>> {
         let (older, newer) = if self.position < other.position { (self, other) } else { (other, self) };
         let ((old_restore, old_index), (restore, index)) = (older.position, newer.position);
-        // Indexes from before a restore say nothing about what came after it.
+        // Indexes are not comparable across a restore.
         if old_restore != restore {
             return None;
         }
@@ -55,13 +55,13 @@ impl ChangeCursor {
 }
 
 impl State {
-    /// Among the changes of a service's instances, their nodes and the checks of both.
+    /// A cursor over changes to a service's instances, their nodes and the checks of both.
     pub fn service_cursor(&self, name: &str) -> ChangeCursor {
         let position = (self.restored_at(), self.services.marks_of_health(name).index);
         ChangeCursor { position, recent: self.services.recent_changes(name) }
     }
 
-    /// Among the changes of all nodes, instances and checks. It tells whole nodes only.
+    /// A cursor over changes to the whole catalog, at node granularity.
     pub fn catalog_cursor(&self) -> ChangeCursor {
         ChangeCursor { position: (self.restored_at(), self.last_catalog_change()), recent: self.recent.clone() }
     }
@@ -70,7 +70,7 @@ impl State {
         self.nodes.index.max(self.services.index).max(self.checks.index)
     }
 
-    /// Notes the nodes that the command at `index` has touched. Before it the catalog last changed at `previous`.
+    /// Records the nodes touched by the command at `index`. `previous` is the index of the catalog's previous change.
     pub(super) fn note_changed_nodes(&mut self, previous: Index, index: Index, touched: &Touched) {
         let mut last = None;
         for topic in touched.topics() {
@@ -78,7 +78,7 @@ impl State {
                 && last != Some(node)
             {
                 let rows = self.nodes.len() + self.services.len() + self.checks.len();
-                // For a second node, the change before is this command's own.
+                // For every node after the first, the previous change is this command.
                 self.recent.note(rows, if last.replace(node).is_some() { index } else { previous }, index, node, None);
             }
         }
@@ -112,7 +112,7 @@ struct ChainedChange {
     before: Option<Arc<ChainedChange>>,
 }
 
-/// Snapshots leave them out, and no answer depends on them: two states are equal whatever they remember.
+/// Always equal: the log is not in snapshots and affects no result.
 impl PartialEq for RecentChanges {
     fn eq(&self, _: &RecentChanges) -> bool {
         true
@@ -120,9 +120,9 @@ impl PartialEq for RecentChanges {
 }
 
 impl RecentChanges {
-    /// Notes a change at `index` among so many `rows`, which last changed at `previous`.
+    /// Records a change at `index` to a set of `rows` rows that last changed at `previous`.
     pub(super) fn note(&mut self, rows: usize, previous: Index, index: Index, node: &Arc<str>, id: Option<&str>) {
-        // A name that has just come has no previous change. It may have had other instances before it went.
+        // A newly added name has no previous change, though it may have had other instances earlier.
         if !is_large(rows) || previous == 0 {
             self.0 = None;
             return;

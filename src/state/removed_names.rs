@@ -1,37 +1,37 @@
-//! When names went away: what a reader who waits for something that is not there goes by.
+//! Tombstones for catalog names, which give blocking queries on a missing name an index.
 
 use crate::model::Index;
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
-/// How many names that went away are remembered; of the older ones only the latest index is.
+/// Number of removed names tracked. Of older ones only the highest index is kept.
 pub(super) const REMEMBERED: usize = 4096;
 
-/// Names that were in a table and no longer are, and when the last row of each went. At most [`REMEMBERED`] names:
-/// whoever waits for one that was forgotten since is told to look again, once.
+/// The removal indexes of the last [`REMEMBERED`] names removed from a table. A blocking query on an evicted name wakes
+/// up spuriously once.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct RemovedNames {
     by_name: OrdMap<Arc<str>, Index>,
     by_age: OrdSet<(Index, Arc<str>)>,
-    /// The highest index among the names forgotten.
+    /// The highest index among evicted names.
     forgotten: Index,
-    /// The highest index ever.
+    /// Index of the last removal.
     last: Index,
 }
 
 impl RemovedNames {
-    /// When `name`, which is not there, went away; at least as late as that if it was forgotten. 0 if nothing was ever
-    /// forgotten.
+    /// The removal index of the missing `name`. If it is not tracked, an upper bound, which is 0 if nothing was
+    /// evicted.
     pub(super) fn at(&self, name: &str) -> Index {
         self.by_name.get(name).copied().unwrap_or(self.forgotten)
     }
 
-    /// When anything last went away; 0 if nothing ever did.
+    /// Index of the last removal, or 0.
     pub(super) fn last(&self) -> Index {
         self.last
     }
 
-    /// `name` went away.
+    /// Records the removal of `name`.
     pub(super) fn note(&mut self, name: &Arc<str>, index: Index) {
         self.returned(name);
         self.by_name.insert(name.clone(), index);
@@ -45,24 +45,24 @@ impl RemovedNames {
         }
     }
 
-    /// `name` is there again.
+    /// Drops the tombstone of a name that exists again.
     pub(super) fn returned(&mut self, name: &Arc<str>) {
         if let Some(index) = self.by_name.remove(name) {
             self.by_age.remove(&(index, name.clone()));
         }
     }
 
-    /// The names remembered, by age, for a snapshot.
+    /// The tracked names, oldest first, for a snapshot.
     pub(super) fn iter(&self) -> impl Iterator<Item = &(Index, Arc<str>)> {
         self.by_age.iter()
     }
 
-    /// The highest index among the names forgotten and the highest ever, for a snapshot.
+    /// The highest evicted index and the last removal index, for a snapshot.
     pub(super) fn marks(&self) -> (Index, Index) {
         (self.forgotten, self.last)
     }
 
-    /// What a snapshot says of one name. Whether it comes in order.
+    /// Loads one name from a snapshot. Returns whether it is in order.
     pub(super) fn restore(&mut self, name: Arc<str>, index: Index) -> bool {
         let ascends = self.by_age.get_max().is_none_or(|last| *last < (index, name.clone()));
         let new = self.by_name.insert(name.clone(), index).is_none();
@@ -71,7 +71,7 @@ impl RemovedNames {
         ascends && new && self.by_name.len() <= REMEMBERED
     }
 
-    /// What a snapshot says beside the names.
+    /// Loads the result of `marks` from a snapshot.
     pub(super) fn restore_marks(&mut self, (forgotten, last): (Index, Index)) {
         (self.forgotten, self.last) = (forgotten, last);
     }

@@ -1,9 +1,8 @@
-//! Restoring: another state put in this one's place.
+//! Snapshot restore: replaces the state with one from an archive.
 //!
-//! It comes through the log in pieces, so that every server gets it and none holds the log up: each piece is read into
-//! a state beside this one as it is applied, and the last command only puts that in place. What a client was told stays
-//! true: indexes go on rising. A restored row keeps the indexes it had; if those are ahead of this cluster's, its own
-//! jump past them.
+//! The new state goes through the Raft log in pieces, so that every server gets it and the log is not stalled. Each
+//! piece is loaded into a staging state, and the last command swaps that in. Indexes stay monotonic: restored rows keep
+//! theirs, and if those are higher than this cluster's, its indexes jump past them.
 
 use super::snapshot::{Loader, SnapshotOrigin};
 use super::{Reply, State};
@@ -13,64 +12,62 @@ use imbl::Vector;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A restore that has not gone on for so long is given up.
+/// A restore without progress for this long is abandoned.
 pub const STAGING_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// Rows that claim a higher index leave no room for those to come.
+/// Highest index accepted in a restored row, to leave room for future ones.
 const HIGHEST: Index = u64::MAX / 4;
 
-/// A step of a restore, which is told from others by a number drawn for it. Repeating a step changes nothing. Answered
-/// [`Reply::Took`].
+/// One idempotent step of a restore, which is identified by a random ID. Returns [`Reply::Took`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreCommand {
-    /// Begins one of so many bytes. Another under way is forgotten.
+    /// Starts a restore, discarding any other in progress.
     Begin {
-        /// Its number, which is not 0.
+        /// The restore's ID; never 0.
         restore: u128,
-        /// The state's length.
+        /// Size of the state in bytes.
         bytes: u64,
     },
     /// The next bytes of the state ([`State::archived`]).
     Piece {
-        /// Its number.
+        /// The restore's ID.
         restore: u128,
-        /// How many bytes came before.
+        /// Byte offset of this piece.
         offset: u64,
-        /// The bytes.
+        /// The piece's content.
         #[serde(with = "octets")]
         bytes: Bytes,
     },
-    /// Puts the state in place, if all of it is there.
+    /// Installs the staged state, if it is complete.
     Commit {
-        /// Its number.
+        /// The restore's ID.
         restore: u128,
     },
-    /// Gives it up.
+    /// Aborts the restore.
     Forget {
-        /// Its number.
+        /// The restore's ID.
         restore: u128,
     },
 }
 
-/// What a state has of its past beside its tables.
+/// What a state records about past restores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lineage {
-    /// What the index of a change is ahead of its log entry's: restored rows may have higher ones than this cluster's
-    /// log.
+    /// Offset from log indexes to state indexes. Restored rows may have higher indexes than this cluster's log.
     pub(super) ahead: Index,
     /// The index at which the tables were last restored; 0 if never.
     pub(super) restored_at: Index,
-    /// The number of that restore.
+    /// ID of that restore.
     pub(super) last: u128,
 }
 
-/// A restore under way.
+/// A restore in progress.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct RestoreInProgress {
     pub(super) restore: u128,
     pub(super) bytes: u64,
-    /// When it last went on.
+    /// Timestamp of the last step.
     pub(super) at: Timestamp,
-    /// What has come, as it came: a server that is sent a snapshot meanwhile goes on from there.
+    /// The raw pieces so far, so that a server that installs a Raft snapshot meanwhile can continue.
     pub(super) pieces: Vector<Bytes>,
     taken: u64,
     loader: Loader,
@@ -94,22 +91,20 @@ impl RestoreInProgress {
 }
 
 impl State {
-    /// The index of a change that the log entry at `log` makes.
+    /// The state index of the log entry at `log`.
     pub fn index_of(&self, log: Index) -> Index {
         log.saturating_add(self.lineage.ahead)
     }
 
-    /// The index at which all tables were last replaced; 0 if never. What is derived from the state begins anew when it
-    /// changes.
+    /// Index of the last restore, or 0. Anything derived from the state must be rebuilt when it changes.
     pub fn restored_at(&self) -> Index {
         self.lineage.restored_at
     }
 
-    /// The restore that nobody went on with, by a clock that shows `now`: a leader should propose
-    /// [`RestoreCommand::Forget`].
+    /// The restore that has timed out by `now`, for which the leader should propose [`RestoreCommand::Forget`].
     pub fn abandoned_restore(&self, now: Timestamp) -> Option<u128> {
         let on = self.restoring.as_ref()?;
-        // One stamped far ahead was stamped by a clock that was wrong.
+        // A timestamp far in the future came from a wrong clock.
         let idle = now.since(on.at) > STAGING_TIMEOUT || on.at.since(now) > STAGING_TIMEOUT;
         idle.then_some(on.restore)
     }
@@ -138,7 +133,7 @@ impl State {
     fn take_piece(&mut self, at: Timestamp, restore: u128, offset: u64, bytes: &Bytes) -> Reply {
         let Some(on) = self.restoring.as_mut().filter(|on| on.restore == restore) else { return superseded() };
         if offset < on.taken {
-            // It came before: its sender did not hear so.
+            // A retry: the sender missed the first reply.
             return Reply::Took(true);
         }
         let taken = match offset == on.taken {
@@ -163,7 +158,7 @@ impl State {
         state.lineage = Lineage { ahead: at - log, restored_at: at, last: restore };
         state.kv.history.begin_at(at);
         state.timers.reset_at(at);
-        // It says what this cluster's servers read, whatever is restored.
+        // The format level describes this cluster's servers, not the restored data.
         state.format = self.format;
         state.cluster = self.cluster;
         *self = state;

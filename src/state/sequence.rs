@@ -1,4 +1,4 @@
-//! Keys in order: the name of a new key ends with the index of its command, in 20 digits, so that names sort by age.
+//! Sequential keys: the name ends with the command's index as 20 digits, so that keys sort by age.
 
 use super::{AppliedAt, KvCommand, Reply, State, Touched};
 use crate::model::{Key, LockToken, quote};
@@ -20,7 +20,7 @@ impl State {
         };
         *key = Key::new(&[&**key, format!("{:020}", at.index).as_bytes()].concat());
         let key = key.clone();
-        // Somebody made it by hand, or imported it from a cluster with higher indexes.
+        // The key was created by hand, or imported from a cluster with higher indexes.
         if self.kv.get(&key).is_some() {
             return Reply::Refused(format!("key {} exists already: repeat the request", quote(&String::from_utf8_lossy(&key))));
         }

@@ -1,8 +1,8 @@
-//! The whole state as bytes, in sections of bounded size: written without holding two copies, read as it comes.
+//! Snapshot encoding: the whole state in sections of bounded size, so that writing and reading both stream.
 //!
-//! A section is its length (4 bytes, little-endian) and a `model::codec` frame. Rows come in the order of their keys,
-//! so equal states give equal bytes, and bytes that are not in order are refused. The last section says how many there
-//! were: a snapshot cut off between two is noticed. Against flipped bits the file's checksum stands.
+//! A section is a length (4 bytes, little-endian) and a `model::codec` frame. Rows are in key order, so equal states
+//! encode identically; rows out of order are rejected. The last section holds the section count, which detects
+//! truncation. Corruption is left to the file's checksum.
 
 mod catalog;
 mod loader;
@@ -30,16 +30,15 @@ use sessions::SessionSection;
 use std::sync::Arc;
 
 const WHAT: &str = "state snapshot";
-/// Newest version of a section: [`SnapshotSection::needs`] tells which one it is written in.
+/// The newest section version. Each section is written in the version given by [`SnapshotSection::needs`].
 const VERSION: u8 = FormatLevel::NEWEST.version();
-/// A section is closed when its rows come to this many bytes; the largest row (a value of 512 KiB, as a rule) comes on
-/// top.
+/// Target size of a section. It can be exceeded by one row, usually at most a 512 KiB value.
 const SECTION_BYTES: usize = 256 * 1024;
-/// What a row is reckoned beside its key and value.
+/// Estimated overhead of a row, in addition to its key and value.
 const ROW_BYTES: usize = 64;
 
-/// A run of rows of one table. A new table adds a variant at the end. Rows of the catalog come as they were registered:
-/// what they share is found again.
+/// A batch of rows of one table. New variants go at the end. Catalog rows are stored as registered and re-interned on
+/// load.
 #[derive(Serialize, Deserialize)]
 enum SnapshotSection {
     Entries(Vec<Arc<Entry>>),
@@ -57,25 +56,25 @@ enum SnapshotSection {
     Coordinates(Vec<Arc<Located>>),
     CoordinateMark(Index),
     Lineage(Lineage),
-    /// A restore under way: which, how long it will be, when it went on last. Its pieces follow.
+    /// A restore in progress: ID, total size and time of the last step. Its pieces follow.
     Restoring(u128, u64, Timestamp),
     Piece(#[serde(with = "octets")] Bytes),
     Queries(QuerySection),
-    /// The format level in force; comes first. Without it that is the first level.
+    /// The active format level; comes first. If absent, the first level applies.
     Format(FormatLevel),
     Acl(AclSection),
     /// Not in archives, which an older release could otherwise never restore.
     CheckHistories(Vec<StoredHistory>),
     /// Not in archives either: a restore raises every index, so they need no tombstones.
     TreeTombstones(Arc<Vec<TreeTombstone>>),
-    /// These two belong to a cluster and not to its data, so archives do not have them.
+    /// This and the next variant describe the cluster and not its data, so archives omit them.
     Cluster(u64),
     AclReplication(ReplicationSection),
 }
 
 impl SnapshotSection {
-    /// The format level that whoever reads this section must know. A new kind may be written only while the level it
-    /// needs is in force. An archive tells what it needs, and a cluster that does not have that level yet refuses it.
+    /// The format level required to decode this section. A section may be written only while its level is active. An
+    /// archive declares its level, and a cluster below that rejects it.
     const fn needs(&self) -> FormatLevel {
         match self {
             SnapshotSection::Entries(_)
@@ -100,7 +99,7 @@ impl SnapshotSection {
 }
 
 impl State {
-    /// The whole state as bytes: equal states give equal bytes.
+    /// Encodes the whole state. Equal states give equal bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for section in self.sections() {
@@ -109,7 +108,7 @@ impl State {
         out
     }
 
-    /// The same bytes in pieces of a bounded size, made as they are asked for.
+    /// The same encoding, produced lazily in pieces of bounded size.
     pub fn sections(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let lineage = (self.lineage != Lineage::default()).then(|| SnapshotSection::Lineage(self.lineage.clone()));
         let begun = self.restoring.iter().map(|on| SnapshotSection::Restoring(on.restore, on.bytes, on.at));
@@ -132,7 +131,7 @@ impl State {
         )
     }
 
-    /// The tables alone, as an archive has them: nothing of what this cluster went through.
+    /// The encoding for an archive: only the tables, without cluster-specific state.
     pub fn archived(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         framed(self.tables())
     }
@@ -212,7 +211,7 @@ impl State {
                 in_order(self.restoring.replace(Box::new(begun)).is_none())
             }
             SnapshotSection::Piece(piece) => in_order(self.restoring.as_mut().is_some_and(|on| on.take(on.at, &piece).is_ok())),
-            // With it this server would write snapshots that it cannot read.
+            // Accepting it would make this server write snapshots that it cannot read.
             SnapshotSection::Format(level) if level > FormatLevel::NEWEST => Err(malformed("its format level is newer than its version")),
             SnapshotSection::Format(level) => {
                 self.format = level;
@@ -230,7 +229,7 @@ impl State {
         in_order(ascends && sound)
     }
 
-    /// Whether nothing is missing that rows refer to.
+    /// Whether all references between rows resolve.
     fn is_whole(&self) -> bool {
         catalog::is_whole(self) && sessions::is_whole(self) && queries::is_whole(self) && self.acl.is_whole()
     }
@@ -273,7 +272,7 @@ fn in_order(holds: bool) -> Result<(), CodecError> {
     if holds { Ok(()) } else { Err(malformed("rows are not in order")) }
 }
 
-/// Runs of rows of about [`SECTION_BYTES`] each.
+/// Groups rows into batches of about [`SECTION_BYTES`].
 pub(super) fn batches<T>(rows: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = Vec<T>> {
     let mut rows = rows.peekable();
     std::iter::from_fn(move || {

@@ -167,7 +167,7 @@ fn a_command_at_an_old_index_is_our_own_bug() {
 }
 
 proptest! {
-    /// The same commands give the same bytes on every server, and the bytes the same state.
+    /// The same commands give the same snapshot on every server, and snapshots round-trip.
     #[test]
     fn equal_histories_give_equal_bytes_and_bytes_give_the_state_back(commands in proptest::collection::vec((a_command(), 0u64..2_000), 0..60)) {
         let (mut one, mut other) = (State::default(), State::default());

@@ -1,53 +1,51 @@
-//! What ends by itself. The state knows how long each thing lives, never how much of that is over: the leader measures,
-//! on a clock that only runs forward, and has a [`super::Command::Expire`] committed.
+//! Timers of sessions, key TTLs and lock-delays. The state stores only durations. The leader measures elapsed time on a
+//! monotonic clock and commits a [`super::Command::Expire`].
 
 use crate::model::{Index, Key, SessionId, Table, Topic, Touched};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// What ends when its time is over.
+/// Identifies a timer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Timer {
-    /// A session that nobody renews.
+    /// A session's TTL.
     Session(SessionId),
-    /// A key that was written with a TTL and not refreshed.
+    /// A key's TTL.
     Key(Key),
-    /// The time for which the keys of a session that was invalidated cannot be locked.
+    /// The lock-delay of an invalidated session.
     LockDelay(SessionId),
 }
 
-/// How long something lives.
+/// A timer's duration and version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// Its TTL, or the lock-delay.
+    /// The TTL or lock-delay.
     pub length: Duration,
-    /// The command that set it, as its row says. A timer set anew has another: what was decided about the old one does
-    /// not concern it.
+    /// Index of the command that set the timer. It changes on a reset, which voids a pending expiration.
     pub since: Index,
 }
 
-/// A timer whose time is over, as the leader saw it.
+/// A timer that the leader saw expire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
     /// The timer that ran out.
     pub timer: Timer,
-    /// [`since`] when the timer was measured; one set since then stays.
+    /// The timer's [`since`] when it was measured. A timer that was reset later does not expire.
     pub since: Index,
 }
 
-/// All timers. A function of the rows they belong to and of when the tables were last restored, so a snapshot leaves
-/// them out.
+/// All timers. Derived from their rows and the last restore index, so snapshots omit them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Timers {
     rows: OrdMap<Timer, Span>,
-    /// [`super::State::restored_at`]: those that are older began anew then.
+    /// [`super::State::restored_at`]. Older timers restarted at that index.
     restored_at: Index,
 }
 
 impl Timers {
-    /// All of them, in order. Versions share what they have in common, so the difference of two is found without
-    /// looking at all. A restore sets all of them anew without a trace here: see [`since`].
+    /// All timers, in order. Versions share structure, so two can be diffed without a full scan. A restore resets all
+    /// timers without changing this map; see [`since`].
     pub fn rows(&self) -> &OrdMap<Timer, Span> {
         &self.rows
     }
@@ -67,20 +65,18 @@ impl Timers {
         }
     }
 
-    /// All tables were restored by the command at `index`: whatever was decided about a timer before does not concern
-    /// the one that was restored.
+    /// Resets all timers after the restore at `index`, which voids pending expirations.
     pub(super) fn reset_at(&mut self, index: Index) {
         self.restored_at = index;
     }
 
-    /// Whether what `expiry` was decided about is still there.
+    /// Whether the timer in `expiry` still exists and has not been reset.
     pub(super) fn stands(&self, expiry: &Expiry) -> bool {
         self.rows.get(&expiry.timer).is_some_and(|span| since(*span, self.restored_at) == expiry.since)
     }
 }
 
-/// The command that last set a timer, where the tables were last restored by the one at `restored_at`: that one, for
-/// all that came with it.
+/// Index at which a timer was last set. For a restored timer that is `restored_at`.
 pub fn since(span: Span, restored_at: Index) -> Index {
     span.since.max(restored_at)
 }

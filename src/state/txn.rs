@@ -1,4 +1,4 @@
-//! Transactions: operations done in order, all or none, in one entry of the log.
+//! Transactions: operations applied in order and atomically, as one log entry.
 
 mod catalog;
 mod kv;
@@ -17,10 +17,9 @@ use std::sync::Arc;
 /// One operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum TxnOp {
-    /// Looks, or asks that something be so.
+    /// A read or an assertion.
     Read(TxnRead),
-    /// Changes a key; a condition that does not hold fails the transaction. Not [`KvCommand::ReapTombstones`], which is
-    /// refused.
+    /// Changes a key; a failed condition aborts the transaction. [`KvCommand::ReapTombstones`] is rejected.
     Kv(KvCommand),
     /// Changes the catalog.
     Catalog(CatalogOp),
@@ -29,131 +28,130 @@ pub enum TxnOp {
         /// The session to end.
         id: SessionId,
     },
-    /// A change that cannot be made, whatever the state: the transaction fails, and the client hears what else is wrong
-    /// with it.
+    /// An invalid write. It fails the transaction, but the client still gets the errors of the other operations.
     Refused {
         /// The error that the client gets.
         what: String,
     },
 }
 
-/// An operation on the catalog; a condition that does not hold fails the transaction.
+/// An operation on the catalog; a failed condition aborts the transaction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CatalogOp {
     /// Creates or updates a node.
     PutNode {
-        /// What it is to be.
+        /// The new content.
         node: NodeSpec,
-        /// What must hold, or the transaction changes nothing.
+        /// Precondition.
         condition: Condition,
     },
     /// Removes a node with all that belongs to it.
     DeleteNode {
         /// The node to remove.
         node: NodeRef,
-        /// What must hold, or the transaction changes nothing.
+        /// Precondition.
         condition: Condition,
     },
     /// Creates or updates an instance.
     PutService {
-        /// On which node, which must be there.
+        /// The node, which must exist.
         node: NodeName,
-        /// What it is to be.
+        /// The new content.
         service: ServiceSpec,
-        /// What must hold, or the transaction changes nothing.
+        /// Precondition.
         condition: Condition,
     },
     /// Removes an instance with its checks.
     DeleteService {
-        /// On which node.
+        /// The instance's node.
         node: NodeName,
-        /// Its id.
+        /// The instance's ID.
         service: String,
-        /// What must hold, or the transaction changes nothing.
+        /// Precondition.
         condition: Condition,
     },
     /// Creates or updates a check.
     PutCheck {
-        /// On which node, which must be there.
+        /// The node, which must exist.
         node: NodeName,
-        /// What it is to be; its instance must be there.
+        /// The new content. Its instance must exist.
         check: CheckSpec,
-        /// What must hold, or the transaction changes nothing.
+        /// Precondition.
         condition: Condition,
     },
     /// Removes a check.
     DeleteCheck {
-        /// On which node.
+        /// The check's node.
         node: NodeName,
-        /// Its id.
+        /// The check's ID.
         check: String,
-        /// What must hold, or the transaction changes nothing.
+        /// Precondition.
         condition: Condition,
     },
 }
 
-/// An operation that changes nothing.
+/// A read-only operation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TxnRead {
-    /// A key, which must be there.
+    /// Reads a key, which must exist.
     Get {
         /// The key to read.
         key: Key,
     },
-    /// A key; one that is not there is answered without a value.
+    /// Reads a key. A missing key is returned without a value.
     GetOrEmpty {
         /// The key to read.
         key: Key,
     },
-    /// Every key with this prefix.
+    /// Reads all keys under a prefix.
     GetTree {
-        /// Text that the keys begin with.
+        /// The prefix to read.
         prefix: Key,
     },
-    /// That a key was last changed at this index.
+    /// Asserts a key's modify index.
     CheckIndex {
         /// The key to check.
         key: Key,
-        /// The index.
+        /// The expected modify index.
         index: Index,
     },
-    /// That a key is locked by this session.
+    /// Asserts that a key is locked by a session.
     CheckSession {
         /// The key to check.
         key: Key,
-        /// The session, as it was sent; empty asks that nobody hold it.
+        /// The session ID as sent. Empty asserts that the key is unlocked.
         session: String,
     },
-    /// That a key is not there.
+    /// Asserts that a key does not exist.
     CheckNotExists {
-        /// The key that must not be there.
+        /// The key to check.
         key: Key,
     },
-    /// That a lock is held still.
+    /// Asserts that a lock is still held.
     CheckToken {
-        /// The lock's token.
+        /// The lock's fencing token.
         token: LockToken,
     },
-    /// A node, which must be there.
+    /// Reads a node, which must exist.
     Node {
         /// The node to read.
         node: NodeRef,
     },
-    /// An instance, which must be there.
+    /// Reads an instance, which must exist.
     Service {
-        /// On which node.
+        /// The instance's node.
         node: NodeName,
-        /// Its id.
+        /// The instance's ID.
         service: String,
     },
-    /// A check, which must be there.
+    /// Reads a check, which must exist.
     Check {
-        /// On which node.
+        /// The check's node.
         node: NodeName,
-        /// Its id.
+        /// The check's ID.
         check: String,
     },
-    /// What cannot be done, whatever the state, as [`TxnOp::Refused`].
+    /// An invalid read; see [`TxnOp::Refused`].
     Refused {
         /// The error that the client gets.
         what: String,
@@ -163,25 +161,25 @@ pub enum TxnRead {
 /// A node by its id, or else by its name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NodeRef {
-    /// Its id, if it was given.
+    /// Takes precedence over the name.
     pub id: Option<NodeId>,
-    /// Its name, compared without case; may be empty if there is an id.
+    /// Case-insensitive; may be empty if there is an ID.
     pub name: String,
 }
 
-/// What came of a transaction.
+/// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnReply {
-    /// All was done: what was looked at and written, in order. Deletions and demands leave no row.
+    /// Committed: the rows read and written, in order. Deletions and assertions yield no row.
     Done(Vec<TxnRow>),
-    /// Nothing was done: which operations failed, and why.
+    /// Rolled back: the operations that failed.
     Failed(Vec<TxnError>),
 }
 
-/// One row of an answer.
+/// One row of a transaction's result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnRow {
-    /// A key; one that was written has no value here.
+    /// A KV entry. For a write, the value is omitted.
     Entry(Arc<Entry>),
     /// A node.
     Node(Arc<Node>),
@@ -194,14 +192,13 @@ pub enum TxnRow {
 /// Why an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnError {
-    /// Its place in the transaction, from 0.
+    /// Zero-based position of the operation.
     pub op: u32,
-    /// For the client.
+    /// The error message for the client.
     pub what: String,
 }
 
-/// Does all of it or nothing. The tables are persistent, so what was is kept for the price of a few counts, and put
-/// back if an operation fails.
+/// Applies all operations or none. The tables are persistent data structures, so the copy kept for rollback is cheap.
 pub(super) fn apply(state: &mut State, at: AppliedAt, ops: &[TxnOp], touched: &mut Touched) -> Reply {
     let before = state.clone();
     let reply = run(ops, |op, rows| step(state, at, op, touched, rows));
@@ -212,12 +209,12 @@ pub(super) fn apply(state: &mut State, at: AppliedAt, ops: &[TxnOp], touched: &m
     Reply::Txn(reply)
 }
 
-/// Answers operations that change nothing from a view.
+/// Runs a read-only transaction on a view.
 pub fn read(state: &State, ops: &[TxnRead]) -> TxnReply {
     run(ops, |op, rows| look(state, op, rows))
 }
 
-/// Runs every operation, also behind one that failed, so that the client hears of all that is wrong.
+/// Runs every operation, even after a failure, so that the client gets all errors.
 fn run<T>(ops: &[T], mut step: impl FnMut(&T, &mut Vec<TxnRow>) -> Result<(), String>) -> TxnReply {
     let (mut rows, mut errors) = (Vec::with_capacity(ops.len()), Vec::new());
     for (place, op) in (0..).zip(ops) {

@@ -1,8 +1,7 @@
-//! Which writes of an agent the catalog still takes: none that a newer one, or the removal of its node, has superseded.
+//! Fences off stale catalog writes: those superseded by a newer write of the same agent, or by the removal of its node.
 //!
-//! The newest number that was applied is a fence; older writes pass only if the newest one named them as waited for. It
-//! is the window of a selective acknowledgement (RFC 2018), told by the sender. Numbers are the agent's own and no
-//! clock is trusted.
+//! The highest applied sequence number is the fence. An older write passes only if the newest one listed it as still
+//! awaited, like a selective acknowledgement (RFC 2018) supplied by the sender. No clock is involved.
 
 use super::removed_names::REMEMBERED;
 use super::{Reply, State, WriteOrder};
@@ -12,22 +11,22 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The most writes that one may say are still waited for.
+/// Maximum older writes that one write may list as still awaited.
 pub const MAX_OPEN_WRITES: usize = 16;
 
-/// How far an agent may move its life in one write. Using up the numbers then takes 2^43 writes.
+/// Maximum increase of `life` in one write. Exhausting the range then takes 2^43 writes.
 pub const MAX_LIFE_STEP: u64 = 1 << 20;
-/// A fence beyond this was set by a release without [`MAX_LIFE_STEP`], and may have no numbers left.
+/// A fence beyond this was set by a release without [`MAX_LIFE_STEP`], and may be exhausted.
 const MAX_LIFE: u64 = 1 << 63;
 
-/// Odd and without a pattern, since operators number their node IDs.
+/// Odd and patternless, since operators assign sequential node IDs.
 const SPARE_ID_STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
 
 impl State {
-    /// What a leader checks before it proposes an agent's write. The error tells the agent which life to go on from.
+    /// The leader's check before it proposes an agent's write. The error tells the agent which `life` to continue from.
     ///
-    /// A fence never goes back, so an agent whose fence is used up gets another, under an ID that no node has. All this
-    /// happens before the log: servers of every release then apply the same.
+    /// A fence never moves back, so an agent whose fence is exhausted gets a new one under an unused node ID. This
+    /// happens before the log, so that servers of all releases apply the same command.
     pub fn admit_order(&self, order: &mut WriteOrder) -> Result<(), Reply> {
         let life_of = |node| self.fences.by_node.get(&node).map_or(0, |fence| fence.life);
         while life_of(order.node) > MAX_LIFE {
@@ -38,36 +37,36 @@ impl State {
     }
 }
 
-/// The fences of all nodes that are there and of the last [`REMEMBERED`] that are not: a write may arrive after its
-/// node was removed, and must not bring it back.
+/// The fences of all existing nodes and of the last [`REMEMBERED`] removed ones: a late write must not resurrect a
+/// node.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct AcceptedByAgent {
     by_node: OrdMap<NodeId, Arc<AcceptedWrites>>,
-    /// Those whose node is not there, by when it went.
+    /// Removed nodes, ordered by removal index.
     gone: OrdSet<(Index, NodeId)>,
 }
 
-/// What is taken of one agent.
+/// One agent's fence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AcceptedWrites {
     life: u64,
-    /// The newest write; [`u64::MAX`] if the life is over.
+    /// Number of the newest write; [`u64::MAX`] if this `life` is closed.
     newest: u64,
-    /// Older ones that may still come.
+    /// Older writes that are still accepted.
     open: Vec<u64>,
-    /// When the node went; `None` while it is there.
+    /// The node's removal index; `None` while it exists.
     gone: Option<Index>,
 }
 
 impl AcceptedWrites {
-    /// Whether a write may still come: each is taken once.
+    /// Whether a write is still acceptable. Each is accepted once.
     fn may_take(&self, life: u64, number: u64) -> bool {
         (life, number) > (self.life, self.newest) || life == self.life && self.open.contains(&number)
     }
 }
 
 impl AcceptedByAgent {
-    /// Lets a write through, and supersedes what its agent had given up; or the answer to a write that is not taken.
+    /// Admits a write and fences off those that its agent abandoned, or returns the rejection.
     pub(super) fn pass(&mut self, order: &WriteOrder) -> Result<(), Reply> {
         if order.open.len() > MAX_OPEN_WRITES {
             return Err(Reply::Refused(format!("a write waits for {} older ones, the most are {MAX_OPEN_WRITES}", order.open.len())));
@@ -92,19 +91,19 @@ impl AcceptedByAgent {
         Ok(())
     }
 
-    /// A node was removed: what its agent sent before does not bring it back.
+    /// Closes the fence of a removed node, so that its agent's earlier writes cannot resurrect it.
     pub(super) fn shut(&mut self, node: NodeId, index: Index) {
         if let Some(life) = self.by_node.get(&node).map(|fence| fence.life) {
             self.seat(node, AcceptedWrites { life, newest: u64::MAX, open: Vec::new(), gone: Some(index) });
         }
     }
 
-    /// The node of an agent that wrote is not there.
+    /// Records that a writing agent's node does not exist.
     pub(super) fn left(&mut self, node: NodeId, index: Index) {
         self.set_gone(node, Some(index));
     }
 
-    /// A node is there.
+    /// Records that the node exists.
     pub(super) fn returned(&mut self, node: NodeId) {
         self.set_gone(node, None);
     }
@@ -135,12 +134,13 @@ impl AcceptedByAgent {
         }
     }
 
-    /// All of them by node, for a snapshot.
+    /// All fences, ordered by node, for a snapshot.
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, Arc<AcceptedWrites>)> + '_ {
         self.by_node.iter().map(|(node, fence)| (*node, fence.clone()))
     }
 
-    /// What a snapshot says of one; whether it comes in order and within bounds. `there` are the nodes that are there.
+    /// Loads a fence from a snapshot. Returns whether it is in order and within limits. `there` holds the existing
+    /// nodes.
     pub(super) fn restore(&mut self, node: NodeId, fence: Arc<AcceptedWrites>, there: &OrdMap<NodeId, Arc<str>>) -> bool {
         let ascends = self.by_node.get_max().is_none_or(|(last, _)| *last < node);
         let sound = fence.open.len() <= MAX_OPEN_WRITES && fence.life < u64::MAX && fence.gone.is_none() == there.contains_key(&node);

@@ -1,4 +1,4 @@
-//! Changes of tokens, policies and roles. Refusals have Consul's words, which clients look for.
+//! Commands on tokens, policies and roles. Error messages follow Consul's, because clients match on them.
 
 use super::rows::{AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TokenSpec, TokenSpelling};
 use super::{AclRowId, AclTables, ReplicationPiece};
@@ -11,71 +11,71 @@ use std::time::Duration;
 
 const MIN_TOKEN_TTL: Duration = Duration::from_secs(60);
 const MAX_TOKEN_TTL: Duration = Duration::from_secs(24 * 60 * 60);
-/// Tokens that one command deletes, and expired ones that are remembered.
+/// Limit on tokens deleted per command, and on expired tokens remembered.
 pub(super) const MAX_EXPIRED: usize = 1_024;
 
 /// The two IDs of a new token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenIds {
-    /// The public one.
+    /// The public identifier.
     pub accessor: AclId,
-    /// The secret one.
+    /// The credential.
     pub secret: Secret,
 }
 
-/// Which policy or role is written.
+/// Whether a policy or role is created or updated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclWrite {
-    /// A new one with this ID.
+    /// Create one with this ID.
     Create(AclId),
-    /// The one with this ID, which is replaced.
+    /// Replace the one with this ID.
     Update(AclId),
 }
 
-/// A change. One that writes a row for a client is answered [`Reply::Acl`].
+/// An ACL change. Those that write a row for a client return [`Reply::Acl`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclCommand {
-    /// The leader's own: makes the built-in rows and the management token of its configuration, if they are missing.
+    /// Leader-internal: creates the built-in rows and the configured management token, if missing.
     Initialize(Option<TokenIds>),
-    /// Makes the first management token.
+    /// Creates the first management token.
     Bootstrap {
-        /// Its IDs.
+        /// IDs of the new token.
         ids: TokenIds,
         /// The number in the leader's reset file, which allows one more bootstrap.
         reset: Option<Index>,
     },
-    /// Makes a token.
+    /// Creates a token.
     CreateToken {
-        /// Its IDs.
+        /// IDs of the new token.
         ids: TokenIds,
-        /// What it says.
+        /// Description, links and expiry.
         spec: TokenSpec,
-        /// How long it lives, counted from the command's stamp.
+        /// Lifetime, counted from the command's timestamp.
         ttl: Option<Duration>,
     },
     /// Replaces a token's description and links.
     UpdateToken {
-        /// The token.
+        /// The token to update.
         accessor: AclId,
-        /// Must be the token's, if it is given.
+        /// If given, must match the token's secret.
         secret: Option<Secret>,
-        /// What it says from now on.
+        /// The new content.
         spec: TokenSpec,
     },
-    /// Makes a token with the rights and the end of another.
+    /// Creates a token with the permissions and expiry of another.
     CloneToken {
-        /// The accessor of the other.
+        /// Accessor of the token to clone.
         original: AclId,
-        /// The new one's IDs.
+        /// IDs of the clone.
         ids: TokenIds,
-        /// The new one's description; that of the other if empty.
+        /// Description of the clone. If empty, the original's is used.
         description: String,
     },
     /// Deletes the token with this accessor.
     DeleteToken(AclId),
-    /// The leader's own: deletes the tokens that have expired by the command's stamp.
+    /// Leader-internal: deletes the tokens that have expired by the command's timestamp.
     DeleteExpired,
-    /// Writes a policy. The leader has checked its rules.
+    /// Writes a policy. The leader has validated its rules.
     SetPolicy(AclWrite, PolicySpec),
     /// Deletes a policy.
     DeletePolicy(AclId),
@@ -83,7 +83,7 @@ pub enum AclCommand {
     SetRole(AclWrite, RoleSpec),
     /// Deletes a role.
     DeleteRole(AclId),
-    /// Takes over changes of the primary datacenter: the leader's own.
+    /// Leader-internal: applies changes replicated from the primary datacenter.
     Replicate(Arc<ReplicationPiece>),
 }
 
@@ -118,7 +118,7 @@ impl AclTables {
     }
 }
 
-/// One command at work.
+/// Context for applying one command.
 struct AclEdit<'a> {
     tables: &'a mut AclTables,
     index: Index,
@@ -177,7 +177,7 @@ impl AclEdit<'_> {
     }
 
     fn create_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Result<Reply, String> {
-        // Accessors are public, so none may be a secret as well.
+        // Accessors are public, so none may also be a secret.
         let accessor_as_secret = Secret::new(&ids.accessor.to_string());
         if self.tables.token(ids.accessor).is_some() || self.tables.token_of(&accessor_as_secret).is_some() {
             return Err("Invalid Token: AccessorID is already in use".to_owned());
@@ -245,7 +245,7 @@ impl AclEdit<'_> {
     }
 
     fn note_deletion(&mut self, row: AclRowId) {
-        // Before that level no secondary has a position, and snapshots have no place for it.
+        // Below that level no secondary has a position, and snapshots cannot store one.
         if self.format >= FormatLevel::FEDERATION {
             self.tables.replication.note_deletion(self.index, row);
         }
@@ -331,7 +331,7 @@ impl AclEdit<'_> {
 }
 
 impl AclWrite {
-    /// The ID to write, if its row is there or absent as it must be.
+    /// The ID to write. Fails if a create finds the row or an update does not.
     fn id(self, kind: &str, exists: impl Fn(AclId) -> bool) -> Result<AclId, String> {
         match self {
             AclWrite::Create(id) if exists(id) => Err(format!("{kind} {id} exists already")),
@@ -349,7 +349,7 @@ fn built_in_name(id: AclId) -> Option<&'static str> {
     }
 }
 
-/// Servers of all releases must make the same text of one command, so a new resource needs a new command to get here.
+/// All releases must generate the same text for a command, so adding a resource here needs a new command.
 fn rules_for_everything(access: &str) -> String {
     let single = ["acl", "keyring", "mesh", "operator", "peering"].map(|word| format!("{word} = \"{access}\"\n"));
     let named =

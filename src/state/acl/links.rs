@@ -1,20 +1,20 @@
-//! From tokens and roles to what they link: checked when written, followed when used.
+//! Links from tokens and roles: validated on write, resolved on use.
 
 use super::AclTables;
 use super::rows::{AclLinks, AclToken, TemplatedPolicy};
 use crate::acl::{Grant, GrantedPolicy, PolicyTemplate};
 use crate::model::{Datacenter, quote};
 
-/// The most policies, roles and identities of one token or role. Each is compiled wherever the token is used.
+/// Limit on the policies, roles and identities of one token or role. Each is compiled wherever the token is used.
 const MAX_LINKS: usize = 1_024;
 
 impl AclTables {
-    /// `links` as clients are shown them: with today's names, and without what was deleted.
+    /// `links` as shown to clients: with current names, and without deleted targets.
     pub fn current(&self, links: &AclLinks) -> AclLinks {
         AclLinks { policies: self.policies.current(&links.policies), roles: self.roles.current(&links.roles), ..links.clone() }
     }
 
-    /// What `token` is given in `datacenter`.
+    /// The permissions of `token` in `datacenter`.
     pub fn grant(&self, token: &AclToken, datacenter: &Datacenter) -> Grant {
         let mut grant = Grant { expires: token.spec.expires, changed: token.version.modify_index, ..Grant::empty(token.accessor) };
         self.follow(&token.spec.links, None, datacenter, &mut grant);
@@ -44,7 +44,7 @@ impl AclTables {
         }
     }
 
-    /// `links` as they are stored for an `owner` ("token" or "role"): by ID, and each once.
+    /// Validates `links` of an `owner` ("token" or "role") and returns the stored form: by ID, without duplicates.
     pub(super) fn checked(&self, links: &AclLinks, owner: &str) -> Result<AclLinks, String> {
         let count = links.policies.len() + links.roles.len() + links.identities.len() + links.templated.len();
         if count > MAX_LINKS {
@@ -75,7 +75,7 @@ impl AclTables {
     }
 }
 
-/// Keeps the order: tools such as Terraform compare what they read with what they wrote.
+/// Deduplicates in order: tools such as Terraform compare what they read with what they wrote.
 fn once_each(policies: &[TemplatedPolicy]) -> Vec<TemplatedPolicy> {
     let mut seen = std::collections::BTreeSet::new();
     policies.iter().filter(|one| seen.insert(*one)).cloned().collect()

@@ -24,14 +24,14 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The tables of access control.
+/// The ACL tables.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AclTables {
     tokens: OrdMap<AclId, Arc<AclToken>>,
     secrets: OrdMap<SecretDigest, AclId>,
-    /// The tokens that expire, the next one first.
+    /// Tokens with an expiration time, soonest first.
     expiring: OrdSet<(Timestamp, AclId)>,
-    /// The tokens that expired last, so that their holders can be told why they are refused.
+    /// Recently expired tokens, so that a denial can give the reason.
     expired: OrdMap<SecretDigest, (Timestamp, AclId)>,
     policies: NamedTable<AclPolicy>,
     roles: NamedTable<AclRole>,
@@ -39,23 +39,23 @@ pub struct AclTables {
     replication: replication::ReplicationLog,
 }
 
-/// The indexes at which things last happened; 0 if never.
+/// Indexes of the last changes; 0 if there was none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AclMarks {
     tokens: Index,
-    /// A policy or role was deleted. Links to it stay in their rows, and count no more.
+    /// Last deletion of a policy or role. Links to it stay in their rows but are ignored.
     unlinked: Index,
-    /// The first management token was made. This is the number that resets the bootstrap.
+    /// Creation of the first management token. This is the bootstrap reset index.
     bootstrap: Index,
 }
 
 impl AclTables {
-    /// Whether a leader has made the built-in rows.
+    /// Whether a leader has created the built-in rows.
     pub fn is_initialized(&self) -> bool {
         self.marks.tokens > 0
     }
 
-    /// Whether a management token was ever made.
+    /// Whether a management token was ever created.
     pub fn is_bootstrapped(&self) -> bool {
         self.marks.bootstrap > 0
     }
@@ -100,7 +100,7 @@ impl AclTables {
         self.expiring.get_min().map(|(at, _)| *at)
     }
 
-    /// What the holder of `secret` is given in `datacenter`.
+    /// The permissions that `secret` has in `datacenter`.
     pub fn resolve(&self, secret: &Secret, datacenter: &Datacenter) -> Result<Grant, Denial> {
         match self.token_of(secret) {
             Some(token) => Ok(self.grant(token, datacenter)),
@@ -109,7 +109,7 @@ impl AclTables {
         }
     }
 
-    /// Adds or replaces a token; whether both its accessor and its secret were new.
+    /// Adds or replaces a token. Returns whether both its accessor and its secret were new.
     fn put_token(&mut self, token: Arc<AclToken>) -> bool {
         self.expired.remove(token.secret.digest());
         self.expiring.extend(token.spec.expires.map(|at| (at, token.accessor)));

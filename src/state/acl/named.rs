@@ -1,17 +1,17 @@
-//! A table whose rows are found by ID and by name: policies, or roles.
+//! A table of policies or roles, indexed by ID and by name.
 
 use super::rows::{AclLink, AclPolicy, AclRole};
 use crate::model::{AclId, Index, quote};
 use imbl::OrdMap;
 use std::sync::Arc;
 
-/// A row of such a table.
+/// A row of a [`NamedTable`].
 pub trait NamedRow {
-    /// What errors call it.
+    /// The row's kind, as named in errors.
     const KIND: &str;
-    /// The most bytes that its name may have.
+    /// Maximum name length in bytes.
     const LONGEST_NAME: usize;
-    /// Its ID and its name.
+    /// The row's ID and name.
     fn key(&self) -> (AclId, &str);
 }
 
@@ -31,11 +31,11 @@ impl NamedRow for AclRole {
     }
 }
 
-/// The table.
+/// Policies or roles, indexed by ID and by name.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NamedTable<T> {
     rows: OrdMap<AclId, Arc<T>>,
-    /// In lower case.
+    /// Keyed by lowercase name.
     names: OrdMap<String, AclId>,
     pub(super) index: Index,
 }
@@ -57,19 +57,19 @@ impl<T: NamedRow> NamedTable<T> {
         self.names.values().filter_map(|id| self.rows.get(id))
     }
 
-    /// The index of its last change.
+    /// Index of the table's last change.
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// `links` with today's names, and without those whose rows are gone.
+    /// `links` with current names, and without deleted targets.
     pub(super) fn current(&self, links: &[AclLink]) -> Vec<AclLink> {
         let mut seen = std::collections::BTreeSet::new();
         let keys = links.iter().filter_map(|link| self.find(link)).map(|row| row.key());
         keys.filter(|(id, _)| seen.insert(*id)).map(|(id, name)| AclLink { id: Some(id), name: name.to_owned() }).collect()
     }
 
-    /// The same for links that are being written: all rows must be there.
+    /// Like `current`, for links being written: fails if a target is missing.
     pub(super) fn resolve(&self, links: &[AclLink]) -> Result<Vec<AclLink>, String> {
         let kind = T::KIND.to_lowercase();
         match links.iter().find(|link| self.find(link).is_none()) {
@@ -79,7 +79,7 @@ impl<T: NamedRow> NamedTable<T> {
         }
     }
 
-    /// Refuses `name` for the row `id` if it is malformed or taken.
+    /// Rejects `name` for the row `id` if it is malformed or taken.
     pub(super) fn check_name(&self, id: AclId, name: &str) -> Result<(), String> {
         let kind = T::KIND;
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
@@ -97,7 +97,7 @@ impl<T: NamedRow> NamedTable<T> {
         Err(format!("Invalid {kind}: {fault}"))
     }
 
-    /// Adds or replaces a row; whether both its ID and its name were new.
+    /// Adds or replaces a row. Returns whether both its ID and its name were new.
     pub(super) fn put(&mut self, row: Arc<T>) -> bool {
         let (id, name) = row.key();
         let replaced = self.take(id);
@@ -106,7 +106,7 @@ impl<T: NamedRow> NamedTable<T> {
         !replaced && !taken
     }
 
-    /// Removes a row; whether it was there.
+    /// Removes a row. Returns whether it existed.
     pub(super) fn take(&mut self, id: AclId) -> bool {
         self.rows.remove(&id).is_some_and(|row| self.names.remove(&row.key().1.to_ascii_lowercase()).is_some())
     }

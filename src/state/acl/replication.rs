@@ -1,8 +1,8 @@
-//! Policies, roles and global tokens, copied from the primary datacenter.
+//! Replication of policies, roles and global tokens from the primary datacenter.
 //!
-//! The primary tells what changed between two of its indexes, deletions by name. A secondary applies that in one entry
-//! together with the new position, so it always has what the primary had at some index, and any leader goes on from
-//! there. Changes too large for one entry are staged in pieces and applied with the last.
+//! The primary sends the changes between two of its indexes, with explicit deletions. A secondary applies them and the
+//! new position in one log entry, so it always holds the primary's state at some index and any leader can resume.
+//! Changes too large for one entry are staged in pieces and applied with the last.
 
 use super::section::size;
 use super::{AclCommand, AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, AclVersion};
@@ -15,37 +15,37 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Deletions that are remembered. A secondary that missed more gets a whole copy.
+/// Deletions remembered. A secondary that missed more gets a full copy.
 const MAX_DELETIONS: usize = 16_384;
 
 /// A point in the history of the primary's ACLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationPosition {
-    /// The primary's cluster: indexes of another one mean nothing.
+    /// The primary's cluster ID. Indexes of different clusters are not comparable.
     pub cluster: u64,
-    /// Its last change of any ACL table.
+    /// Index of the last change to any ACL table.
     pub index: Index,
-    /// Its last change of policies, of roles, and of tokens.
+    /// Indexes of the last change to policies, roles and tokens.
     pub tables: [Index; 3],
 }
 
-/// What takes a secondary from one position to another.
+/// The delta between two replication positions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclChanges {
-    /// Where the secondary must stand.
+    /// The position that the secondary must be at.
     pub from: Option<ReplicationPosition>,
-    /// Where it stands afterwards.
+    /// The position afterwards.
     pub to: ReplicationPosition,
-    /// What was written.
+    /// Rows created or updated.
     pub rows: Vec<AclRow>,
-    /// What was deleted; `None` if `rows` are all there is.
+    /// Rows deleted. `None` if `rows` is a full copy.
     pub deleted: Option<Vec<AclRowId>>,
 }
 
-/// Names a row. Clients choose accessors, so one may equal the ID of a policy.
+/// Identifies a row. Clients choose accessors, so one may equal the ID of a policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AclRowId {
-    /// By its accessor.
+    /// A token, by accessor.
     Token(AclId),
     /// A policy.
     Policy(AclId),
@@ -53,7 +53,7 @@ pub enum AclRowId {
     Role(AclId),
 }
 
-/// Changes with as many of their rows as fit into one entry.
+/// The part of a delta that fits into one log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationPiece {
     changes: AclChanges,
@@ -61,11 +61,11 @@ pub struct ReplicationPiece {
     is_last: bool,
 }
 
-/// What replication keeps, on either side. Archives have none of it.
+/// Replication state, on the primary and on secondaries. Not included in archives.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct ReplicationLog {
     deletions: OrdSet<(Index, AclRowId)>,
-    /// The last deletion that is not among them.
+    /// Index of the newest deletion that is no longer remembered.
     forgotten: Index,
     position: Option<(ReplicationPosition, Timestamp)>,
     staged: Vec<Arc<ReplicationPiece>>,
@@ -89,7 +89,7 @@ impl ReplicationLog {
 }
 
 impl AclRow {
-    /// Its name.
+    /// The row's kind and ID.
     pub fn id(&self) -> AclRowId {
         match self {
             AclRow::Token(row) => AclRowId::Token(row.accessor),
@@ -106,7 +106,7 @@ impl AclRow {
         }
     }
 
-    /// The same with indexes of another datacenter.
+    /// A copy with the given indexes, for another datacenter.
     #[must_use]
     pub fn with_indexes(&self, create_index: Index, modify_index: Index) -> AclRow {
         let version = AclVersion { create_index, modify_index, ..self.version() };
@@ -119,7 +119,7 @@ impl AclRow {
 }
 
 impl AclChanges {
-    /// The commands that apply them, in order.
+    /// Splits the delta into commands, to be applied in order.
     pub fn into_commands(mut self) -> Vec<AclCommand> {
         let mut runs: Vec<Vec<AclRow>> = batches(std::mem::take(&mut self.rows).into_iter(), size).collect();
         let last = AclChanges { rows: runs.pop().unwrap_or_default(), deleted: self.deleted.take(), ..self };
@@ -133,10 +133,10 @@ impl AclChanges {
 }
 
 impl State {
-    /// What a secondary at `from` lacks of this state, which must be the primary's and proven to be current.
+    /// The changes that a secondary at `from` lacks. This state must be the primary's and verified as current.
     ///
     /// # Errors
-    /// This state is no evidence of what the secondary should have.
+    /// If this state is not authoritative for the secondary.
     pub fn acl_changes(&self, from: Option<ReplicationPosition>) -> Result<AclChanges, String> {
         let acl = self.acl();
         let cluster = self.cluster().filter(|_| acl.is_initialized()).ok_or("the primary datacenter has not set up its ACLs yet")?;
@@ -159,12 +159,12 @@ impl State {
 }
 
 impl AclTables {
-    /// How far this datacenter has copied the primary's ACLs, and when it came there.
+    /// This datacenter's replication position, and when it was reached.
     pub fn replicated(&self) -> Option<(ReplicationPosition, Timestamp)> {
         self.replication.position
     }
 
-    /// All that is the same in every datacenter.
+    /// All rows that are replicated to every datacenter.
     pub fn global_rows(&self) -> impl Iterator<Item = AclRow> {
         let tokens = self.tokens().filter(|token| !token.spec.local).cloned().map(AclRow::Token);
         self.policies.iter().cloned().map(AclRow::Policy).chain(self.roles.iter().cloned().map(AclRow::Role)).chain(tokens)
@@ -211,7 +211,7 @@ impl AclTables {
             old => Some(row.with_indexes(old.map_or(index, |old| old.version().create_index), index)),
         };
         for row in rows.values().filter_map(stamp).collect::<Vec<_>>() {
-            // Whoever has its name was renamed too, and comes later. A local token with its secret has to go.
+            // A row that has this name was renamed too and comes later. A local token with this secret is removed.
             let named = |name: &String| AclLink { id: None, name: name.clone() };
             let rival = match &row {
                 AclRow::Token(token) => self.token_of(&token.secret).map(|old| AclRowId::Token(old.accessor)),
@@ -227,7 +227,7 @@ impl AclTables {
         }
     }
 
-    /// Marks its table as changed, whether it was there or not.
+    /// Marks the table as changed even if the row did not exist.
     fn remove_row(&mut self, index: Index, id: AclRowId, touched: &mut Touched) {
         let (_, table_index, topic) = match id {
             AclRowId::Token(id) => (self.take_token(id).is_some(), &mut self.marks.tokens, Topic::Token(id)),
@@ -245,7 +245,7 @@ impl AclTables {
         deletions.chain(position).chain(log.staged.iter().cloned().map(ReplicationSection::Staged))
     }
 
-    /// Whether the section is in order.
+    /// Loads a snapshot section. Returns whether it is valid.
     pub(in crate::state) fn add_replication(&mut self, section: ReplicationSection) -> bool {
         let log = &mut self.replication;
         match section {

@@ -7,14 +7,14 @@ use blake2::{Blake2b, Digest};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What all three kinds of rows have beside their content.
+/// Hash and indexes, common to all ACL rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclVersion {
     /// BLAKE2b of the content, without the row's own ID and times.
     pub hash: [u8; 32],
-    /// When the row was made.
+    /// Index at which the row was created.
     pub create_index: Index,
-    /// When it last changed.
+    /// Index of the last modification.
     pub modify_index: Index,
 }
 
@@ -26,32 +26,32 @@ impl AclVersion {
     }
 }
 
-/// What a policy says.
+/// The client-supplied fields of a policy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicySpec {
-    /// Unique among policies, compared without case.
+    /// Unique among policies, case-insensitive.
     pub name: String,
     /// Free text.
     pub description: String,
-    /// Its rules, as they were written.
+    /// Rule source text, verbatim.
     pub rules: Arc<str>,
-    /// Where it holds; everywhere if empty.
+    /// Datacenters in which it applies; all if empty.
     pub datacenters: Vec<String>,
 }
 
 /// A named set of rules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclPolicy {
-    /// Its ID.
+    /// Unique among policies.
     pub id: AclId,
-    /// What it says.
+    /// The client-supplied fields.
     pub spec: PolicySpec,
     /// Hash and indexes.
     pub version: AclVersion,
 }
 
 impl AclPolicy {
-    /// The policy that `template` makes of `name`. It is not stored.
+    /// Renders `template` for `name` without storing the policy.
     pub fn preview(template: PolicyTemplate, name: &str) -> AclPolicy {
         let rules = template.rules(name);
         let version = AclVersion::after(None, 0, &rules);
@@ -65,45 +65,45 @@ impl AclPolicy {
     }
 }
 
-/// What a role says.
+/// The client-supplied fields of a role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleSpec {
-    /// Unique among roles, compared without case.
+    /// Unique among roles, case-insensitive.
     pub name: String,
     /// Free text.
     pub description: String,
-    /// What it gives. A role has no roles.
+    /// Linked policies and identities. A role cannot link roles.
     pub links: AclLinks,
 }
 
 /// A named set of policies and identities.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclRole {
-    /// Its ID.
+    /// Unique among roles.
     pub id: AclId,
-    /// What it says.
+    /// The client-supplied fields.
     pub spec: RoleSpec,
     /// Hash and indexes.
     pub version: AclVersion,
 }
 
-/// What a token says.
+/// The client-supplied fields of a token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSpec {
     /// Free text.
     pub description: String,
-    /// What it gives.
+    /// Linked policies, roles and identities.
     pub links: AclLinks,
-    /// Whether it holds in this datacenter alone.
+    /// Whether the token is valid only in this datacenter.
     pub local: bool,
-    /// When it ends, if it does.
+    /// Expiration time, if any.
     pub expires: Option<Timestamp>,
-    /// How its creator wrote it.
+    /// Original spelling of the accessor and the expiration time.
     pub spelling: TokenSpelling,
 }
 
-/// The accessor and the end of a token as they were sent, with their capitals and their time zone. Terraform replaces a
-/// token that reads back otherwise.
+/// A token's accessor and expiration time as sent, with their case and time zone. Terraform replaces a token that reads
+/// back differently.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSpelling {
     /// `AccessorID`.
@@ -112,27 +112,27 @@ pub struct TokenSpelling {
     pub expires: Option<String>,
 }
 
-/// A secret, and what its holder may do.
+/// An ACL token: a secret and its permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclToken {
-    /// Its public ID.
+    /// The public identifier.
     pub accessor: AclId,
-    /// What requests bring.
+    /// The credential that requests carry.
     pub secret: Secret,
-    /// What it says.
+    /// The client-supplied fields.
     pub spec: TokenSpec,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// Hash and indexes.
     pub version: AclVersion,
 }
 
-/// Names a policy or role. If it has an ID, which all stored ones have, the name does not count.
+/// A reference to a policy or role. The ID takes precedence over the name; stored links always have one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclLink {
-    /// The ID.
+    /// The target's ID.
     pub id: Option<AclId>,
-    /// The name.
+    /// The target's name.
     pub name: String,
 }
 
@@ -149,11 +149,11 @@ pub struct TemplatedPolicy {
     pub template: PolicyTemplate,
     /// The name of the service or node; empty if the template takes none.
     pub name: String,
-    /// Where it holds; everywhere if empty.
+    /// Datacenters in which it applies; all if empty.
     pub datacenters: Vec<String>,
 }
 
-/// What a token or role gives.
+/// The sources of a token's or role's permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclLinks {
     /// Policies.
@@ -167,7 +167,7 @@ pub struct AclLinks {
 }
 
 impl AclLinks {
-    /// Its part in the hash of a row.
+    /// The links' contribution to the row's hash.
     pub(super) fn content(&self) -> String {
         let ids = self.policies.iter().chain(&self.roles).filter_map(|link| link.id).map(|id| id.to_string());
         let identities = self.identities.iter().map(|one| one.name.clone() + &one.datacenters.concat());
@@ -176,7 +176,7 @@ impl AclLinks {
     }
 }
 
-/// A row as a write leaves it, or as a read shows it.
+/// Any ACL row, as returned by a write or read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclRow {
     /// A token.

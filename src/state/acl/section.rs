@@ -1,4 +1,4 @@
-//! The ACL tables in a snapshot. A state that never had ACLs has no such section, so older releases read it.
+//! The ACL tables in a snapshot. A state that never had ACLs has no such section, so older releases can read it.
 
 use super::rows::{AclPolicy, AclRole, AclToken};
 use super::{AclMarks, AclTables};
@@ -7,7 +7,7 @@ use crate::state::snapshot::batches;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A run of rows.
+/// A batch of rows.
 #[derive(Serialize, Deserialize)]
 pub(in crate::state) enum AclSection {
     Policies(Vec<Arc<AclPolicy>>),
@@ -18,7 +18,7 @@ pub(in crate::state) enum AclSection {
 }
 
 impl AclSection {
-    /// What `snapshot inspect` calls its rows, and how many there are.
+    /// The row kind and count, for `snapshot inspect`.
     pub(in crate::state) fn tally(&self) -> (&'static str, usize) {
         match self {
             AclSection::Policies(rows) => ("ACLPolicy", rows.len()),
@@ -40,7 +40,7 @@ impl AclTables {
         policies.chain(roles).chain(tokens).chain(expired).chain((self.index() > 0).then_some(marks))
     }
 
-    /// Takes a section in; `false` if one of its rows was there already.
+    /// Loads a section. Returns `false` on a duplicate row.
     pub(in crate::state) fn add(&mut self, section: AclSection) -> bool {
         match section {
             AclSection::Policies(rows) => rows.into_iter().all(|row| self.policies.put(row)),
@@ -54,7 +54,7 @@ impl AclTables {
         }
     }
 
-    /// Whether there are rows only together with their indexes.
+    /// Whether every non-empty table has its index.
     pub(in crate::state) fn is_whole(&self) -> bool {
         self.is_initialized() || *self == AclTables::default()
     }

@@ -1,27 +1,27 @@
-//! What an archive says of itself.
+//! The archive's `meta.json`.
 
 use crate::model::{FormatLevel, Index};
 use serde::{Deserialize, Serialize};
 
-/// The version of the archive as a whole, as Consul counts them.
+/// Archive version, in Consul's numbering.
 const VERSION: u32 = 1;
-/// Tells our states from Consul's, which cannot be read. The version of the newest section in the state follows.
+/// Distinguishes our state encoding from Consul's, which cannot be read. Followed by the newest section version used.
 const FORMAT: &str = "muster-state-";
-/// Room for the document: its length must not depend on what is in it.
+/// Padded size of the document: its length must not depend on its content.
 const ROOM: usize = 1024;
 
-/// What an archive says of itself.
+/// Metadata of a snapshot archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Meta {
     /// The archive's version.
     pub version: u32,
-    /// Tells snapshots apart: term, index and time.
+    /// Identifies the snapshot by term, index and time.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The index of the last change in it.
+    /// Index of the last change included.
     pub index: Index,
-    /// The Raft term it was made in.
+    /// Raft term in which it was taken.
     pub term: u64,
     /// Bytes of the state, as stored in a log.
     pub size: u64,
@@ -34,7 +34,7 @@ pub struct Meta {
 }
 
 impl Meta {
-    /// Of a state whose size is not known yet, made at `millis` since 1970.
+    /// Metadata for a state of still unknown size, taken at Unix time `millis`.
     pub fn new(index: Index, term: u64, millis: u64) -> Meta {
         let id = format!("{term}-{index}-{millis}");
         Meta {
@@ -48,7 +48,7 @@ impl Meta {
         }
     }
 
-    /// Notes that the state holds something that needs this level.
+    /// Records that the state contains data that needs `level`.
     pub(super) fn holds(&mut self, level: FormatLevel) {
         self.format = format_of(level.max(self.needs()));
     }
@@ -58,7 +58,7 @@ impl Meta {
         known(&self.format).unwrap_or_default()
     }
 
-    /// The document, always of the same length.
+    /// Serializes to a document of fixed length.
     pub(super) fn document(&self) -> Vec<u8> {
         let mut document = serde_json::to_vec(self).expect("numbers and texts are JSON");
         assert!(document.len() < ROOM, "{} bytes of an archive's account of itself", document.len());
@@ -67,7 +67,7 @@ impl Meta {
         document
     }
 
-    /// Reads a document, ours or Consul's.
+    /// Parses a document, ours or Consul's.
     pub(super) fn parse(document: &[u8]) -> Result<Meta, String> {
         let meta: Meta = serde_json::from_slice(document).map_err(|e| e.to_string())?;
         if meta.format.is_empty() {

@@ -1,9 +1,9 @@
-//! The snapshot archive: a whole state in one file that people keep.
+//! The snapshot archive: a backup of the whole state in one file.
 //!
-//! As Consul's it is a gzipped tar of `meta.json`, `state.bin` and `SHA256SUMS`, in this order; `state.bin` is our own
-//! ([`State::archived`]). It is written in one pass, though `meta.json` says how long the state is: the file begins
-//! with a gzip member that is not compressed, so that it can be written again with the same length. A seal ends it, by
-//! which every bit of the file is checked. It is read in pieces: neither side ever holds the whole of it in memory.
+//! Like Consul's, it is a gzipped tar of `meta.json`, `state.bin` and `SHA256SUMS`, in this order, but `state.bin` has
+//! our own encoding ([`State::archived`]). It is written in one pass although `meta.json` holds the state's size: the
+//! first gzip member is uncompressed, so it can be rewritten in place. A trailer (the seal) checksums the whole file.
+//! Reading and writing both stream, so the archive is never fully in memory.
 
 mod meta;
 mod read;
@@ -24,7 +24,7 @@ const META: &str = "meta.json";
 const STATE: &str = "state.bin";
 const SUMS: &str = "SHA256SUMS";
 
-/// The longest state that is read, in bytes: more than any server can hold.
+/// Maximum state size in bytes: more than any server can hold.
 pub const MAX_STATE_BYTES: u64 = 64 << 30;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reading an archive in pieces, checking all of it.
+//! Streaming archive reader with full verification.
 
 use super::seal::Sealed;
 use super::write::hex;
@@ -7,46 +7,46 @@ use flate2::read::MultiGzDecoder;
 use ring::digest::{Context, SHA256, digest};
 use std::io::{self, Read};
 
-/// Longest `meta.json` and `SHA256SUMS` that are read, in bytes.
+/// Maximum size of `meta.json` and `SHA256SUMS`, in bytes.
 const MAX_TEXT_BYTES: u64 = 64 * 1024;
-/// Most bytes that may follow the last file; tar fills up to 10 KiB, some more.
+/// Maximum bytes after the last file. Tar pads to 10 KiB, and some implementations further.
 const MAX_TRAILER_BYTES: u64 = 64 * 1024;
 
-/// Why a file is no archive that can be restored.
+/// Why an archive cannot be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// It is not compressed, or damaged, or cut off.
+    /// Not gzip, corrupt or truncated.
     #[error("failed to decompress snapshot: {0}")]
     Compression(io::Error),
-    /// What was compressed is no archive of ours.
+    /// The decompressed content is not a valid archive.
     #[error("failed to read snapshot file: {0}")]
     Shape(String),
-    /// It says of itself that it is of another kind.
+    /// `meta.json` describes another kind of archive.
     #[error("failed to read snapshot metadata: {0}")]
     Meta(String),
-    /// A file in it is not what its checksum was made of.
+    /// A member file does not match its checksum.
     #[error("failed checking integrity of snapshot: hash check failed for {0:?}")]
     Sum(&'static str),
-    /// Some bit of it is not what it was, though it reads the same, or its end is missing.
+    /// The trailer is missing or does not match, although the content is readable.
     #[error("failed checking integrity of snapshot: it is not as it was saved, to the last bit: packed again, damaged or cut off")]
     Seal,
 }
 
-/// An archive that is being read. Nothing of it is to be believed before [`ArchiveReader::piece`] has given `None`.
+/// A streaming reader. The data is unverified until [`ArchiveReader::piece`] returns `None`.
 pub struct ArchiveReader<R: Read> {
     plain: MultiGzDecoder<Sealed<R>>,
     meta: Meta,
-    /// What the checksum of `meta.json` must be.
+    /// Checksum of `meta.json`, for comparison with `SHA256SUMS`.
     meta_sum: String,
     sum: Context,
     left: u64,
 }
 
 impl<R: Read> ArchiveReader<R> {
-    /// Reads up to where the state begins.
+    /// Reads up to the start of the state.
     ///
     /// # Errors
-    /// It is no archive that can be restored.
+    /// If the input is not a restorable archive.
     pub fn open(input: R) -> Result<ArchiveReader<R>, ArchiveError> {
         let mut plain = MultiGzDecoder::new(Sealed::new(input));
         let document = text(&mut plain, META)?;
@@ -59,16 +59,15 @@ impl<R: Read> ArchiveReader<R> {
         Ok(ArchiveReader { plain, left: meta.size, meta, meta_sum, sum: Context::new(&SHA256) })
     }
 
-    /// What it says of itself.
+    /// The parsed `meta.json`.
     pub fn meta(&self) -> &Meta {
         &self.meta
     }
 
-    /// The next bytes of the state, at most `most` of them. `None` when all have been given and everything was as it
-    /// should be.
+    /// The next bytes of the state, up to `most`. `None` at the end, once verification has passed.
     ///
     /// # Errors
-    /// It is damaged: what was given before is not to be used.
+    /// If the archive is corrupt. Earlier pieces must then be discarded.
     pub fn piece(&mut self, most: usize) -> Result<Option<Vec<u8>>, ArchiveError> {
         if self.left == 0 {
             return self.check_end().map(|()| None);

@@ -1,25 +1,23 @@
-//! The last bytes of an archive, by which every bit before them is checked, those that mean nothing to gzip included.
+//! The seal: a trailer that checksums every preceding byte of an archive, including those that gzip ignores.
 //!
-//! They are a gzip member of their own that is empty, so that any tool reads the file. Its extra field (RFC 1952,
-//! section 2.3.1.1) says how many bytes come before it and what their CRC-32 is: the whole file but its beginning has
-//! to be summed before that is known.
+//! It is an empty gzip member, so any tool can still read the file. Its extra field (RFC 1952, section 2.3.1.1) holds
+//! the length and CRC-32 of everything before it.
 
 use crc32fast::Hasher;
 use std::io::{self, Read, Write};
 
-/// Bytes of a seal.
+/// Size of a seal in bytes.
 pub(super) const LENGTH: usize = 38;
-/// Up to and including the length of the extra field: deflate, an extra field and nothing else, no time, no system; 16
-/// bytes.
+/// Gzip header through XLEN: deflate, only FEXTRA set, no mtime, unknown OS, 16 extra bytes.
 const HEAD: [u8; 12] = [0x1f, 0x8b, 8, 4, 0, 0, 0, 0, 0, 0xff, 16, 0];
-/// The one subfield: its name and its 12 bytes.
+/// Subfield header: ID and length (12 bytes).
 const SUBFIELD: [u8; 4] = [b'M', b'S', 12, 0];
-/// One last block with nothing in it, the CRC-32 of nothing, its length.
+/// An empty final deflate block, with zero CRC-32 and length.
 const NOTHING: [u8; 10] = [3, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-/// Bytes that are asked for at once.
+/// Read buffer size.
 const READ: usize = 64 * 1024;
 
-/// The seal of a file whose `length` bytes so far have this sum.
+/// The seal for `length` preceding bytes with checksum `sum`.
 pub(super) fn seal(length: u64, sum: Hasher) -> [u8; LENGTH] {
     let mut seal = Vec::with_capacity(LENGTH);
     seal.extend(HEAD.into_iter().chain(SUBFIELD));
@@ -29,7 +27,7 @@ pub(super) fn seal(length: u64, sum: Hasher) -> [u8; LENGTH] {
     seal.try_into().expect("its parts are that long")
 }
 
-/// Sums what is written through it.
+/// Computes the checksum of everything written through it.
 pub(super) struct SumWriter<W> {
     out: W,
     sum: Hasher,
@@ -40,7 +38,7 @@ impl<W: Write> SumWriter<W> {
         SumWriter { out, sum: Hasher::new() }
     }
 
-    /// The sum of what was written so far.
+    /// The checksum so far.
     pub(super) fn sum(self) -> Hasher {
         self.sum
     }
@@ -58,11 +56,11 @@ impl<W: Write> Write for SumWriter<W> {
     }
 }
 
-/// Gives what comes before the seal, and keeps the seal. Of a file without one it gives all, so that what else is wrong
-/// with it is told.
+/// A reader that withholds the trailing seal. A file without one is passed through whole, so that its other faults are
+/// reported.
 pub(super) struct Sealed<R> {
     input: R,
-    /// What was read and not given yet, from `given` on.
+    /// Buffered input; unread from `given` on.
     held: Vec<u8>,
     given: usize,
     sum: Hasher,
@@ -74,12 +72,12 @@ impl<R: Read> Sealed<R> {
         Sealed { input, held: Vec::new(), given: 0, sum: Hasher::new(), length: 0 }
     }
 
-    /// Whether what was given is what was sealed. To be asked when all has been given.
+    /// Whether the data matched the seal. Call only at the end of the input.
     pub(super) fn holds(&self) -> bool {
         self.held[self.given..] == seal(self.length, self.sum.clone())
     }
 
-    /// How many bytes may be given: what is held, but for what may be the seal. Zero at the end.
+    /// Number of buffered bytes that cannot be part of the seal. Zero at the end.
     fn ready(&mut self) -> io::Result<usize> {
         while self.held.len() - self.given <= LENGTH {
             self.held.drain(..self.given);

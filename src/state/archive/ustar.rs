@@ -1,15 +1,15 @@
-//! The least of the tar format (POSIX.1-1988 ustar): plain files with short names, one after the other.
+//! A minimal subset of tar (POSIX.1-1988 ustar): regular files with short names.
 //!
-//! Long names, links and extended headers are refused: nothing of ours needs them, and reading them would take memory
-//! that the file decides about.
+//! Long names, links and extended headers are rejected. We never write them, and reading them would let the file
+//! control memory use.
 
-/// Everything comes in blocks of so many bytes.
+/// Tar's block size in bytes.
 pub(crate) const BLOCK: usize = 512;
 
 /// Sizes from here on are written in base 256, as GNU tar does: octal digits end at 8 GiB.
 const OCTAL_END: u64 = 1 << 33;
 
-/// What a file's header says.
+/// A parsed file header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) name: String,
@@ -68,7 +68,7 @@ pub(super) fn parse(block: &[u8; BLOCK]) -> Result<Option<Header>, &'static str>
     Ok(Some(Header { name: String::from_utf8_lossy(name).into_owned(), size }))
 }
 
-/// Bytes behind a file of `size` bytes, up to the next block.
+/// Padding after a file of `size` bytes, up to the next block.
 pub(crate) fn padding(size: u64) -> usize {
     (size.next_multiple_of(BLOCK as u64) - size) as usize
 }

@@ -10,14 +10,13 @@ use flate2::write::GzEncoder;
 use ring::digest::{Context, SHA256, digest};
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 
-/// Bytes that go to the file at once.
+/// Write buffer size.
 const BUFFER: usize = 1 << 20;
 
-/// Writes the archive of `state` from the start of `out`, which is empty; `meta`'s size is filled in. Returns it, and
-/// the archive's length.
+/// Writes the archive of `state` to the empty `out`. Returns `meta` with its size filled in, and the archive's length.
 ///
 /// # Errors
-/// `out`'s.
+/// I/O errors from `out`.
 pub fn write<W: Write + Seek>(out: W, state: &State, mut meta: Meta) -> io::Result<(Meta, u64)> {
     let mut out = BufWriter::with_capacity(BUFFER, out);
     let place = front(&meta)?;
@@ -50,7 +49,7 @@ pub fn write<W: Write + Seek>(out: W, state: &State, mut meta: Meta) -> io::Resu
     Ok((meta, length + seal::LENGTH as u64))
 }
 
-/// What comes before the state, as a gzip member of its own.
+/// Everything before the state, as a separate gzip member.
 fn front(meta: &Meta) -> io::Result<Vec<u8>> {
     let document = meta.document();
     let mut packer = GzEncoder::new(Vec::new(), Compression::none());

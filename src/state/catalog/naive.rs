@@ -1,5 +1,5 @@
-//! The catalog once more, as lists that are searched from end to end, and its index rules by what they mean: a thing's
-//! index is that of the last command after which it looked otherwise.
+//! A reference model of the catalog, using linear scans. Indexes are derived from their definition: the last command
+//! that changed what a read returns.
 
 use super::super::arbitrary::a_catalog_command;
 use super::super::checks::{Check, CheckSpec, SERF_HEALTH};
@@ -10,7 +10,7 @@ use crate::model::{CheckStatus, Index, ServiceSpec, Table, Timestamp, Topic};
 use proptest::prelude::proptest;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is registered, when it came, when it changed.
+/// A registration with its create and modify indexes.
 #[derive(Debug, Clone, PartialEq)]
 struct Row<T> {
     spec: T,
@@ -18,7 +18,7 @@ struct Row<T> {
     changed: Index,
 }
 
-/// Nodes by name in lower case, instances and checks by that and their id.
+/// Nodes by lowercase name; instances and checks by that and their ID.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Naive {
     nodes: BTreeMap<String, Row<NodeSpec>>,
@@ -31,7 +31,7 @@ fn lower(name: &str) -> String {
 }
 
 impl Naive {
-    /// Whether it was done.
+    /// Returns whether the command was accepted.
     fn apply(&mut self, index: Index, command: &CatalogCommand) -> bool {
         let before = self.clone();
         let done = match command {
@@ -115,7 +115,7 @@ impl Naive {
         self.checks.retain(|(of, _), _| of != name);
     }
 
-    /// Everything that has an index of its own, as it looks. What is not there is left out.
+    /// A rendering of every existing topic.
     fn looks(&self) -> BTreeMap<Topic, String> {
         let mut looks = BTreeMap::new();
         let mut see = |topic, what: String| looks.entry(topic).or_insert_with(String::new).push_str(&what);
@@ -142,7 +142,7 @@ impl Naive {
         self.checks.iter().filter(|((node, _), row)| node == of && owner(&row.spec.service_id)).map(|(_, row)| row).collect()
     }
 
-    /// The own checks of the instances of each name that is there.
+    /// The instance-level checks of each service.
     fn own_checks(&self) -> BTreeMap<String, String> {
         let mut looks: BTreeMap<String, String> = BTreeMap::new();
         for ((of, id), row) in &self.services {
@@ -173,7 +173,7 @@ fn move_rows<T: Clone>(rows: &mut BTreeMap<(String, String), Row<T>>, from: &str
 
 const LISTED: Topic = Topic::Table(Table::ServiceNames);
 
-/// When each thing last looked otherwise.
+/// The index at which each topic last changed.
 #[derive(Debug, Default)]
 struct Marks(BTreeMap<String, Index>);
 
@@ -230,7 +230,7 @@ fn same_indexes(state: &State, marks: &Marks) {
         let services = state.services();
         assert_eq!(services.marks_of_rows(name).changed, marks.of(Topic::Service(fold(name))), "instances of {name}");
         assert_eq!(services.marks_of_health(name).changed, marks.of(Topic::ServiceHealth(fold(name))), "health of {name}");
-        // One command may give an instance of the name a check and take it away again.
+        // One command may add a check to an instance of the service and remove it again.
         let checks = services.marks_of_checks(name).changed;
         assert!(checks >= marks.of(lower(name)) && checks <= services.marks_of_health(name).changed, "checks of {name}: {checks}");
     }
@@ -253,7 +253,7 @@ proptest! {
             same_indexes(&state, &marks);
             let touched: BTreeSet<String> = touched.topics().iter().map(|topic| format!("{topic:?}")).collect();
             let changed: BTreeSet<String> = changed.into_iter().collect();
-            // A machine that replaces a failed one may register what went with it in the same command.
+            // A node that replaces a failed one may re-register the removed rows in the same command.
             let too_much: Vec<&String> = touched.difference(&changed).filter(|topic| **topic != format!("{LISTED:?}")).collect();
             assert!(too_much.is_empty() && touched.is_superset(&changed), "{touched:?} {changed:?}");
         }

@@ -1,5 +1,5 @@
-//! The last changes of each check's status. They are a table of their own because older releases read [`Check`], and
-//! because every health answer and every copy on a client agent would carry them otherwise.
+//! Recent status changes of each check. A separate table, because older releases decode [`Check`], and because every
+//! health response and client cache would otherwise carry them.
 
 use super::{Check, CheckTable};
 use crate::model::{CatalogStatus, Timestamp};
@@ -9,23 +9,23 @@ use crate::state::snapshot::batches;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Changes kept of each check. All servers must agree on this and the next, so other values need a format level.
+/// Changes kept per check. All servers must agree on this and the next limit, so changing them needs a format level.
 const KEPT_CHANGES: usize = 10;
 /// Bytes kept of each output.
 const KEPT_OUTPUT: usize = 256;
 
-/// A check was registered, or got another status.
+/// A check's registration or a change of its status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusChange {
-    /// When the catalog took it, by the leader's clock.
+    /// When the catalog applied it, by the leader's clock.
     pub at: Timestamp,
-    /// The status from then on.
+    /// The new status.
     pub status: CatalogStatus,
-    /// The beginning of the output that came with it.
+    /// The check's output at the time, truncated.
     pub output: Arc<str>,
 }
 
-/// In a snapshot: the node's name in lower case, the check's ID, and its changes.
+/// Snapshot form: lowercase node name, check ID, changes.
 pub(in crate::state) type StoredHistory = (Arc<str>, Arc<str>, Vec<StatusChange>);
 
 /// The histories of all checks that have one.
@@ -51,14 +51,14 @@ fn key_of(check: &Check) -> RowKey<'_> {
 }
 
 impl CheckHistories {
-    /// The changes of a check, the newest first. There are none if it has not changed since an upgrade or a restore.
+    /// The changes of a check, newest first. Empty if it has not changed since an upgrade or a restore.
     pub fn of(&self, check: &Check) -> &[StatusChange] {
         self.0.get(key_of(check)).map_or(&[], |row| &row.changes)
     }
 
-    /// Notes that `new` takes the place of `old`.
+    /// Records that `new` replaces `old`.
     pub(in crate::state) fn record(&mut self, at: Timestamp, old: Option<&Check>, new: &Check) {
-        // What it said about another instance is not for the readers of this one.
+        // History from another instance must not leak to readers of this one.
         let old = old.filter(|old| old.service_id() == new.service_id());
         if old.is_some_and(|old| old.status() == new.status()) {
             return;
@@ -70,7 +70,7 @@ impl CheckHistories {
         self.put(&new.home, new, changes);
     }
 
-    /// The check's node was renamed.
+    /// Moves a check's history after its node was renamed.
     pub(in crate::state) fn move_to(&mut self, home: &Arc<NodeKey>, check: &Check) {
         if let Some(row) = self.0.remove(key_of(check)) {
             self.put(home, check, row.changes.clone());
@@ -91,11 +91,11 @@ impl CheckHistories {
         batches(rows, move |(node, id, changes)| node.len() + id.len() + changes.iter().map(size).sum::<usize>())
     }
 
-    /// Takes a row of a snapshot; whether it comes in order and fits its check.
+    /// Loads a snapshot row. Returns whether it is in order and matches its check.
     pub(in crate::state) fn add(&mut self, checks: &CheckTable, (node, id, mut changes): StoredHistory) -> bool {
         let Some(check) = checks.at(&node, &id).filter(|check| fits(check, &changes)) else { return false };
         let ascends = self.0.last().is_none_or(|last| HistoryRow::key(last) < key_of(check));
-        // Shared again, as it was before the snapshot.
+        // Restore the sharing that existed before the snapshot.
         changes.iter_mut().filter(|change| change.output == check.output).for_each(|change| change.output = check.output.clone());
         self.put(&check.home, check, changes.into());
         ascends

@@ -1,4 +1,4 @@
-//! The catalog's health checks: those of nodes and those of instances.
+//! The catalog's node and service health checks.
 
 mod history;
 mod own;
@@ -22,9 +22,9 @@ use std::sync::Arc;
 pub struct CheckTable {
     rows: Ordered<ById>,
     by_owner: Ordered<ByOwner>,
-    /// Those that do not pass: few, as a rule, and often asked for.
+    /// Non-passing checks: usually few, and often queried.
     failing: Ordered<ById>,
-    /// The last change of any row.
+    /// Index of the last change to any row.
     pub(super) index: Index,
 }
 
@@ -51,23 +51,23 @@ impl RowOrder for ByOwner {
 }
 
 impl CheckTable {
-    /// A check by its node's name, compared without case, and its id.
+    /// Looks up a check by node name (case-insensitive) and ID.
     pub fn get(&self, node: &str, id: &str) -> Option<&Arc<Check>> {
         self.at(&fold(node), id)
     }
 
-    /// A check by its node's name in lower case and its id.
+    /// Looks up a check by lowercase node name and ID.
     pub fn at(&self, folded: &str, id: &str) -> Option<&Arc<Check>> {
         self.rows.get((folded, id, ""))
     }
 
-    /// All checks on a node, given by its name in lower case, by id.
+    /// All checks on the node with lowercase name `folded`, ordered by ID.
     pub fn on<'a>(&'a self, folded: &'a str) -> impl Iterator<Item = &'a Arc<Check>> {
         self.rows.from((folded, "", "")).take_while(move |row| *row.home.folded == *folded)
     }
 
-    /// The checks of one instance, or of the node itself if `service_id` is empty, by id. The node is given by its name
-    /// in lower case.
+    /// The checks of one instance, or of the node itself if `service_id` is empty, ordered by ID. `folded` is the
+    /// lowercase node name.
     pub fn of<'a>(&'a self, folded: &'a str, service_id: &'a str) -> impl Iterator<Item = &'a Arc<Check>> {
         let from = self.by_owner.from((folded, service_id, ""));
         from.take_while(move |row| *row.home.folded == *folded && row.service_id() == service_id)
@@ -78,7 +78,7 @@ impl CheckTable {
         self.rows.iter()
     }
 
-    /// The checks that stand so, by node and id.
+    /// The checks with this status, ordered by node and ID.
     pub fn standing<'a>(&'a self, status: &'a CatalogStatus) -> impl Iterator<Item = &'a Arc<Check>> {
         let (passing, failing) = match status.is_passing() {
             true => (Some(self.rows.iter()), None),
@@ -88,22 +88,22 @@ impl CheckTable {
         all.filter(move |row| row.status() == status)
     }
 
-    /// How many there are.
+    /// Number of checks.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there are none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.rows.len() == 0
     }
 
-    /// The last change of any row.
+    /// Index of the last change to any row.
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// All orders hold the same checks, and those that do not pass are among the failing.
+    /// Asserts that all indexes hold the same checks, and that `failing` has the non-passing ones.
     pub(super) fn check_invariants(&self) {
         assert!(self.rows.len() == self.by_owner.len(), "both orders hold the same checks");
         for row in self.rows.iter() {
@@ -118,7 +118,7 @@ impl CheckTable {
         self.rows.last()
     }
 
-    /// Puts a row in. One of the same id and owner goes; one of another owner must have been taken out before.
+    /// Inserts a row, replacing one with the same ID and owner. One with another owner must be removed first.
     pub(super) fn put(&mut self, row: Arc<Check>) {
         if row.status().is_passing() {
             self.failing.remove(ById::key(&row));
@@ -129,7 +129,6 @@ impl CheckTable {
         self.rows.put(row);
     }
 
-    /// Takes a row out.
     pub(super) fn take(&mut self, row: &Arc<Check>) {
         self.failing.remove(ById::key(row));
         self.by_owner.remove(ByOwner::key(row));

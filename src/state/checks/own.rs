@@ -1,9 +1,9 @@
-//! The checks of one instance, or of a node itself, where whoever reads the row finds them.
+//! The checks of one instance or node, stored next to its row for fast reads.
 
 use super::Check;
 use std::sync::Arc;
 
-/// Checks by id: none or one, as a rule. Sixteen bytes.
+/// Checks ordered by ID, optimized for none or one. Takes 16 bytes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) enum OwnChecks {
     /// No check.
@@ -16,7 +16,7 @@ pub(crate) enum OwnChecks {
 }
 
 impl OwnChecks {
-    /// All of them.
+    /// The checks, ordered by ID.
     pub(crate) fn as_slice(&self) -> &[Arc<Check>] {
         match self {
             OwnChecks::None => &[],

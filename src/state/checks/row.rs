@@ -1,4 +1,4 @@
-//! One health check, as the catalog keeps it: what many checks have in common is kept once.
+//! A health check as stored in the catalog. Fields common to many checks are interned.
 
 use super::CheckSpec;
 use crate::model::{CatalogStatus, Index, NodeName};
@@ -8,7 +8,7 @@ use crate::state::services::{InstanceLabel, Service};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A row of the catalog. Cloning shares everything.
+/// A check in the catalog. Clones share all data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     pub(in crate::state) home: Arc<NodeKey>,
@@ -28,7 +28,7 @@ struct Owner {
     label: Arc<InstanceLabel>,
 }
 
-/// What the checks of a service's instances have in common, as a rule.
+/// The fields that the checks of a service's instances usually share.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct CheckShape {
     name: Box<str>,
@@ -40,8 +40,7 @@ pub(crate) struct CheckShape {
 }
 
 impl Check {
-    /// A row that shares nothing with others but its instance: for what is not in a catalog. `service` is the instance
-    /// of `spec.service_id`.
+    /// A row without interning, for use outside a catalog. `service` is the instance named by `spec.service_id`.
     pub fn new(node: &NodeName, spec: &CheckSpec, service: Option<&Service>, create_index: Index, modify_index: Index) -> Check {
         let home = Arc::new(NodeKey::from(node.clone()));
         Check::pooled(&mut RowInterner::default(), home, spec, service, create_index, modify_index)
@@ -76,34 +75,34 @@ impl Check {
         }
     }
 
-    /// The same row under another name of its node.
+    /// A copy for a renamed node.
     pub(in crate::state) fn moved(&self, home: Arc<NodeKey>, index: Index) -> Check {
         Check { home, modify_index: index, ..self.clone() }
     }
 
-    /// The same row after its instance was labelled anew.
+    /// A copy with the instance's new name and tags.
     pub(in crate::state) fn relabelled(&self, service: &Service, index: Index) -> Check {
         let owner = Owner { id: service.id.clone(), label: service.shape.label.clone() };
         Check { owner: Some(owner), modify_index: index, ..self.clone() }
     }
 
-    /// Gives back what [`Check::pooled`] took.
+    /// Releases the parts interned by [`Check::pooled`].
     pub(in crate::state) fn release(&self, pools: &mut RowInterner) {
         pools.release_check(&self.shape);
         pools.release_text(&self.output);
     }
 
-    /// Its node.
+    /// The node that the check is on.
     pub fn node(&self) -> &NodeName {
         &self.home.name
     }
 
-    /// Its node's name in lower case.
+    /// The lowercase node name.
     pub fn folded_node(&self) -> &str {
         &self.home.folded
     }
 
-    /// What the checks of several nodes are ordered by: its node's name in lower case and its id.
+    /// Sort key across nodes: lowercase node name and check ID.
     pub fn place(&self) -> (&str, &str) {
         (&self.home.folded, &self.id)
     }
@@ -113,37 +112,37 @@ impl Check {
         &self.id
     }
 
-    /// A name that people read; the id is what counts.
+    /// Display name.
     pub fn name(&self) -> &str {
         &self.shape.name
     }
 
-    /// How it stands.
+    /// The current status.
     pub fn status(&self) -> &CatalogStatus {
         &self.status
     }
 
-    /// What it is about.
+    /// Free-form notes.
     pub fn notes(&self) -> &str {
         &self.shape.notes
     }
 
-    /// What it said last.
+    /// The latest output.
     pub fn output(&self) -> &str {
         &self.output
     }
 
-    /// The instance it belongs to; empty for a check of the node.
+    /// The instance's ID; empty for a node check.
     pub fn service_id(&self) -> &str {
         self.owner.as_ref().map_or("", |owner| &owner.id)
     }
 
-    /// The service it belongs to; empty for a check of the node.
+    /// The service's name; empty for a node check.
     pub fn service_name(&self) -> &str {
         self.owner.as_ref().map_or("", |owner| &owner.label.name)
     }
 
-    /// The same in the form names of services are compared in.
+    /// The case-folded service name.
     pub(in crate::state) fn folded_service(&self) -> Arc<str> {
         self.owner.as_ref().map_or_else(|| "".into(), |owner| owner.label.folded.clone())
     }
@@ -153,37 +152,37 @@ impl Check {
         self.owner.as_ref().map_or(&[], |owner| &owner.label.tags)
     }
 
-    /// What it does (`http`, `ttl`, ..); may be empty.
+    /// The check type (`http`, `ttl`, ..); may be empty.
     pub fn kind(&self) -> &str {
         &self.shape.kind
     }
 
-    /// Time between runs as clients see it; may be empty.
+    /// The interval as shown to clients; may be empty.
     pub fn interval(&self) -> &str {
         &self.shape.interval
     }
 
-    /// How long a run may take, as clients see it; may be empty.
+    /// The timeout as shown to clients; may be empty.
     pub fn timeout(&self) -> &str {
         &self.shape.timeout
     }
 
-    /// How it is run, as JSON text; empty if nobody said.
+    /// The definition as JSON text; empty if none was given.
     pub fn definition(&self) -> &str {
         &self.shape.definition
     }
 
-    /// When it came to be.
+    /// Index at which the check was created.
     pub fn create_index(&self) -> Index {
         self.create_index
     }
 
-    /// When it last changed.
+    /// Index of the last modification.
     pub fn modify_index(&self) -> Index {
         self.modify_index
     }
 
-    /// What was registered, as a copy.
+    /// Reconstructs the registration.
     pub fn spec(&self) -> CheckSpec {
         CheckSpec {
             id: self.id().to_owned(),
@@ -199,7 +198,7 @@ impl Check {
         }
     }
 
-    /// Whether `spec` is what was registered.
+    /// Whether the row matches `spec`.
     pub fn is_as(&self, spec: &CheckSpec) -> bool {
         self.id() == spec.id
             && self.name() == spec.name

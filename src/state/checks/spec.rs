@@ -1,43 +1,43 @@
-//! What is registered about a check.
+//! The registered fields of a check.
 
 use crate::model::{CatalogStatus, CheckStatus};
 use serde::{Deserialize, Serialize};
 
-/// The id of the check the leader keeps for every member: whether gossip can reach it.
+/// ID of the check in which the leader records each member's gossip status.
 pub const SERF_HEALTH: &str = "serfHealth";
 
-/// What is registered about a check.
+/// The registered fields of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckSpec {
     /// Unique on its node.
     pub id: String,
-    /// A name that people read; the id is what counts.
+    /// Display name.
     pub name: String,
-    /// How it stands.
+    /// The current status.
     pub status: CatalogStatus,
-    /// What it is about.
+    /// Free-form notes.
     pub notes: String,
-    /// What it said last.
+    /// The latest output.
     pub output: String,
-    /// The service instance it belongs to; empty for a check of the node.
+    /// The instance's ID; empty for a node check.
     pub service_id: String,
-    /// What it does (`http`, `ttl`, ..); may be empty.
+    /// The check type (`http`, `ttl`, ..); may be empty.
     pub kind: String,
-    /// Time between runs as clients see it; may be empty.
+    /// The interval as shown to clients; may be empty.
     pub interval: String,
-    /// How long a run may take, as clients see it; may be empty.
+    /// The timeout as shown to clients; may be empty.
     pub timeout: String,
-    /// How it is run, as JSON text for whoever runs checks of external nodes; empty if nobody said.
+    /// The definition as JSON text, for tools that monitor external nodes; empty if none was given.
     pub definition: String,
 }
 
 impl CheckSpec {
-    /// The check the leader keeps for a member that is alive.
+    /// The `serfHealth` check of a live member.
     pub fn serf_alive() -> CheckSpec {
         CheckSpec::serf(CheckStatus::Passing, "Agent alive and reachable")
     }
 
-    /// The check the leader keeps for a member that failed.
+    /// The `serfHealth` check of a failed member.
     pub fn serf_failed() -> CheckSpec {
         CheckSpec::serf(CheckStatus::Critical, "Agent not live or unreachable")
     }
@@ -46,7 +46,7 @@ impl CheckSpec {
         CheckSpec::of_node(SERF_HEALTH, "Serf Health Status", status, output)
     }
 
-    /// A check of a node, with nothing said about how it is run.
+    /// A node check without a definition.
     pub fn of_node(id: &str, name: &str, status: CheckStatus, output: &str) -> CheckSpec {
         CheckSpec {
             id: id.to_owned(),

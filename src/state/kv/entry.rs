@@ -1,4 +1,4 @@
-//! One key with its value, and what few keys have: a lock, or a TTL.
+//! A KV entry, with its optional lock and TTL.
 
 use crate::model::{Index, Key, LockToken, SessionId};
 use serde::{Deserialize, Serialize};
@@ -9,54 +9,54 @@ use std::time::Duration;
 pub struct Entry {
     /// The key.
     pub key: Key,
-    /// Its value, exactly as long as its allocation.
+    /// The value, without spare capacity.
     #[serde(with = "serde_bytes")]
     pub value: Box<[u8]>,
-    /// The client's own 64 bits.
+    /// Opaque client flags.
     pub flags: u64,
-    /// Its lock and its TTL; `None` if it never had either.
+    /// Lock and TTL; `None` if the key never had either.
     pub hold: Option<Box<LockAndTtl>>,
-    /// When it came to be.
+    /// Index at which the key was created.
     pub create_index: Index,
-    /// When it last changed.
+    /// Index of the last modification.
     pub modify_index: Index,
 }
 
 /// A key's lock and TTL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockAndTtl {
-    /// How often the key was locked since it came to be.
+    /// Number of lock acquisitions since the key was created.
     pub lock_index: u64,
-    /// Who holds it.
+    /// The session that holds the lock.
     pub session: Option<SessionId>,
-    /// How long it lives after it was last written or refreshed.
+    /// Time to live after the last write or refresh.
     pub ttl: Option<Duration>,
 }
 
 impl LockAndTtl {
-    /// As it is kept: nothing if it says nothing.
+    /// The stored form: `None` if all fields are unset.
     pub(super) fn kept(self) -> Option<Box<LockAndTtl>> {
         (self != LockAndTtl::default()).then(|| Box::new(self))
     }
 }
 
 impl Entry {
-    /// How often the key was locked since it came to be.
+    /// Number of lock acquisitions since the key was created.
     pub fn lock_index(&self) -> u64 {
         self.hold.as_ref().map_or(0, |hold| hold.lock_index)
     }
 
-    /// The session that holds it.
+    /// The session that holds the lock.
     pub fn session(&self) -> Option<SessionId> {
         self.hold.as_ref().and_then(|hold| hold.session)
     }
 
-    /// How long it lives after it was last written or refreshed; `None` is for ever.
+    /// Time to live after the last write or refresh; `None` if the key does not expire.
     pub fn ttl(&self) -> Option<Duration> {
         self.hold.as_ref().and_then(|hold| hold.ttl)
     }
 
-    /// The fencing token of whoever holds it.
+    /// The fencing token of the current lock holder.
     pub fn token(&self) -> Option<LockToken> {
         let session = self.session()?;
         Some(LockToken { session, key: self.key.clone(), create_index: self.create_index, lock_index: self.lock_index() })

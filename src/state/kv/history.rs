@@ -1,9 +1,8 @@
-//! What the KV store was lately: every change of the last minutes, so that the past can be asked for and changes be
-//! followed.
+//! The KV changes of the last few minutes, for point-in-time reads and change feeds.
 //!
-//! It is what a server remembers, no part of what it knows: it is in no snapshot, and begins anew where one was loaded
-//! or restored. Within its window every server answers alike, since a change is told by its index; what lies before the
-//! window is refused with the index where it begins.
+//! History is local to a server: it is not in snapshots, and starts over when one is loaded or restored. Changes are
+//! identified by index, so all servers answer alike within their windows. A read before the window is rejected with the
+//! window's first index.
 
 use super::Entry;
 use super::table::EntryTable;
@@ -15,44 +14,44 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a change is remembered, by the stamps of the commands.
+/// Retention time, measured by command timestamps.
 pub const LIFE: Duration = Duration::from_secs(10 * 60);
-/// Changes remembered at most.
+/// Maximum changes retained.
 pub const MAX_CHANGES: usize = 100_000;
-/// Bytes of keys and replaced values that the memory keeps alive at most.
+/// Maximum bytes of keys and replaced values retained.
 pub const MAX_BYTES: usize = 64 << 20;
-/// What a change is reckoned beside its key and value.
+/// Estimated overhead of a change, in addition to its key and value.
 const CHANGE_BYTES: usize = 320;
 
-/// Old changes that one command forgets at most: after ten quiet minutes all of them are old at once.
+/// Maximum expired changes dropped per command: after ten idle minutes all of them expire at once.
 const FORGET_SLICE: usize = 256;
 
-/// What one command made of one key.
+/// The effect of one command on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// The command's index.
     pub index: Index,
-    /// The command's stamp.
+    /// The command's timestamp.
     pub at: Timestamp,
     /// The key.
     pub key: Key,
-    /// What was there before.
+    /// The previous entry; `None` if the key was created.
     pub before: Option<Arc<Entry>>,
-    /// What is there since; `None` if it was deleted.
+    /// The new entry; `None` if the key was deleted.
     pub after: Option<Arc<Entry>>,
 }
 
-/// What an answer about the past cannot go beyond.
+/// The range of indexes that can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryWindow {
-    /// The oldest index whose state is remembered.
+    /// The oldest readable index.
     pub oldest: Index,
-    /// The index of the last change of anything.
+    /// Index of the last change.
     pub newest: Index,
 }
 
-/// A prefix that was deleted as a whole. It stands for a change of each of its rows, unless the same command has a
-/// change of its own for that key.
+/// A bulk prefix deletion. It implies a change for each of its rows, unless the same command has an explicit one for
+/// that key.
 #[derive(Debug, Clone)]
 struct DeletedTree {
     index: Index,
@@ -66,16 +65,16 @@ struct DeletedTree {
 pub struct History {
     changes: OrdMap<(Index, Key), Arc<Change>>,
     by_key: OrdSet<(Key, Index)>,
-    /// The oldest first. They have [`MAX_CHANGES`] and [`MAX_BYTES`] to themselves.
+    /// Oldest first. [`MAX_CHANGES`] and [`MAX_BYTES`] apply to them separately.
     trees: Arc<Vec<DeletedTree>>,
     bytes: usize,
-    /// Everything after this index is remembered.
+    /// All changes after this index are retained.
     since: Index,
-    /// The stamp of the command that is being applied.
+    /// Timestamp of the command being applied.
     now: Timestamp,
 }
 
-/// Equal states may remember differently.
+/// History does not affect the equality of states.
 impl PartialEq for History {
     fn eq(&self, _other: &History) -> bool {
         true
@@ -83,17 +82,17 @@ impl PartialEq for History {
 }
 
 impl History {
-    /// The oldest index whose state is remembered.
+    /// The oldest readable index.
     pub fn since(&self) -> Index {
         self.since
     }
 
-    /// Begins anew: nothing is remembered of what led to the state as of `index`.
+    /// Clears the history, so that it starts at `index`.
     pub(in crate::state) fn begin_at(&mut self, index: Index) {
         *self = History { since: index, now: self.now, ..History::default() };
     }
 
-    /// A command stamped so is applied next: what is too old is forgotten.
+    /// Sets the timestamp of the next command and drops expired changes.
     pub(in crate::state) fn turn(&mut self, now: Timestamp) {
         self.now = now;
         while self.trees.first().is_some_and(|tree| tree.index <= self.since || now.since(tree.at) > LIFE) {
@@ -107,9 +106,9 @@ impl History {
         }
     }
 
-    /// Notes that the command that is being applied deleted `rows`, which is all there was below `prefix`.
+    /// Records that the current command deleted `rows`, which were all the rows under `prefix`.
     pub(in crate::state) fn note_tree(&mut self, index: Index, prefix: &Key, rows: EntryTable) {
-        // Once a transaction has deleted too much to be remembered, the rows of its further prefixes are not weighed.
+        // Once a transaction has overflowed the history, skip measuring its further prefixes.
         if rows.len() > MAX_CHANGES || self.since >= index {
             self.since = self.since.max(index);
             return;
@@ -135,13 +134,13 @@ impl History {
         (!self.changes.contains_key(&(tree.index, row.key.clone()))).then(change)
     }
 
-    /// What the deleted trees after `index` did below `prefix`, in the order of their indexes.
+    /// The changes under `prefix` from bulk deletions after `index`, in index order.
     fn tree_changes<'a>(&'a self, prefix: &'a Key, index: Index) -> impl Iterator<Item = Arc<Change>> {
         let trees = self.trees.iter().filter(move |tree| tree.index > index);
         trees.flat_map(move |tree| tree.rows.below(prefix).filter_map(move |row| self.change_in(tree, row)))
     }
 
-    /// Notes a change of the command that is being applied. Of several of one key the last counts.
+    /// Records a change by the current command. Of several to one key, the last wins.
     pub(in crate::state) fn note(&mut self, index: Index, key: &Key, before: Option<Arc<Entry>>, after: Option<Arc<Entry>>) {
         let earlier = self.changes.remove(&(index, key.clone()));
         let before = match earlier {
@@ -178,7 +177,7 @@ impl History {
         merged(single, with_trees).filter(|change| change.index > self.since)
     }
 
-    /// What `key` was as of `index`, which the window holds; `now` is what it is now.
+    /// The entry of `key` as of `index`, which must be in the window. `now` is the current entry.
     pub fn entry_at(&self, key: &Key, index: Index, now: Option<&Arc<Entry>>) -> Option<Arc<Entry>> {
         match self.of_key(key).find(|change| change.index > index) {
             Some(change) => change.before.clone(),
@@ -186,13 +185,13 @@ impl History {
         }
     }
 
-    /// What the keys below `prefix` were as of `index`, which the window holds; `now` is what they are now.
+    /// The entries under `prefix` as of `index`, which must be in the window. `now` yields the current entries.
     pub fn entries_at<'a>(&self, prefix: &Key, index: Index, now: impl Iterator<Item = &'a Arc<Entry>>) -> Vec<Arc<Entry>> {
         let mut entries: BTreeMap<Key, Arc<Entry>> = now.map(|entry| (entry.key.clone(), entry.clone())).collect();
         let mut last: Option<&Key> = None;
         let changed = self.by_key.range((prefix.clone(), 0)..).take_while(|(key, _)| key.starts_with(prefix));
         for (key, changed_at) in changed.filter(|(_, changed_at)| *changed_at > index) {
-            // The first change after it tells what was there.
+            // The first change after `index` holds the entry as it was then.
             if last.replace(key) == Some(key) {
                 continue;
             }
@@ -209,8 +208,8 @@ impl History {
         entries.into_values().collect()
     }
 
-    /// The changes of keys below `prefix` after `index`, in order: at least those of one command, and no further
-    /// command's once there are `most`. And whether these are all there are.
+    /// The changes under `prefix` after `index`, in order, and whether that is all of them. Stops at the first command
+    /// boundary after `most` changes.
     pub fn after(&self, prefix: &Key, index: Index, most: usize) -> (Vec<Arc<Change>>, bool) {
         let mut found: Vec<Arc<Change>> = Vec::new();
         let single = self.changes.range((index.saturating_add(1), Key::default())..).filter(|((_, key), _)| key.starts_with(prefix));
@@ -223,7 +222,7 @@ impl History {
     }
 }
 
-/// Two runs of changes as one, each in the order of their indexes.
+/// Merges two sequences that are sorted by index.
 fn merged(one: impl Iterator<Item = Arc<Change>>, other: impl Iterator<Item = Arc<Change>>) -> impl Iterator<Item = Arc<Change>> {
     let (mut one, mut other) = (one.peekable(), other.peekable());
     std::iter::from_fn(move || one.next_if(|next| other.peek().is_none_or(|rival| next.index <= rival.index)).or_else(|| other.next()))

@@ -1,7 +1,7 @@
-//! Locks on keys, which sessions hold, and the tokens that prove it.
+//! Session locks on keys, and their fencing tokens.
 //!
-//! A lock is advice to those who ask for it: any client may write or delete a locked key. A plain write keeps the
-//! session and the count of locks (Consul sets the count back to zero, which would let an old token count again).
+//! Locks are advisory: any client may write or delete a locked key. A plain write keeps the session and the lock index.
+//! Consul resets the lock index to zero, which would make an old token valid again.
 
 use super::{Entry, KeyWrite, Kv, LinkedTables, LockAndTtl};
 use crate::model::simulation::is_planted;
@@ -10,7 +10,7 @@ use crate::state::sessions::Sessions;
 use crate::state::timers::{Timer, Timers};
 use std::sync::Arc;
 
-/// Why a lock was not given.
+/// Why a lock could not be acquired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LockRefused {
     /// No such session.
@@ -33,18 +33,18 @@ pub struct LockLost {
 }
 
 impl Kv {
-    /// Whether the lock that `token` was given for is held still.
+    /// Checks that the lock for `token` is still held.
     ///
     /// # Errors
-    /// It is not; the text says what became of it.
+    /// If it is not, with the reason.
     pub fn check_token(&self, token: &LockToken) -> Result<(), LockLost> {
         token_holds(self.get(&token.key).map(|entry| &**entry), token)
     }
 
-    /// Whether `session` would be given the lock on `key`.
+    /// Checks that `session` could acquire the lock on `key`.
     ///
     /// # Errors
-    /// It would not.
+    /// If it could not.
     pub(in crate::state) fn may_lock(&self, key: &Key, session: SessionId, sessions: &Sessions) -> Result<(), LockRefused> {
         if sessions.get(session).is_none() {
             return Err(LockRefused::NoSession(session));
@@ -79,7 +79,7 @@ impl Kv {
         Ok(())
     }
 
-    /// Gives a lock back and writes; whether the session held it.
+    /// Releases a lock and writes the key. Returns whether the session held it.
     pub(super) fn unlock(
         &mut self,
         index: Index,
@@ -95,8 +95,7 @@ impl Kv {
         true
     }
 
-    /// Takes these keys from the session that held them. The time of one that has a TTL begins anew, as with every
-    /// change.
+    /// Releases the locks on these keys. Like any change, this restarts their TTLs.
     pub(in crate::state) fn release_all<'a>(
         &mut self,
         index: Index,
@@ -120,10 +119,10 @@ impl Kv {
     }
 }
 
-/// Whether `token` is the one of the lock on `entry`, which is what its key holds.
+/// Checks `token` against `entry`, the current entry of its key.
 ///
 /// # Errors
-/// It is not; the text says what became of its lock.
+/// If the lock is no longer held, with the reason.
 pub fn token_holds(entry: Option<&Entry>, token: &LockToken) -> Result<(), LockLost> {
     let why = match entry {
         None => "the key was deleted",

@@ -1,6 +1,6 @@
-//! Entries in the order of their keys, from which a whole prefix can be taken without visiting its rows.
+//! A sorted entry table from which a whole prefix can be detached without visiting its rows.
 //!
-//! The rows lie in shards of neighbouring keys. Taking a million keys moves four thousand shards and cuts two.
+//! Rows are stored in shards of adjacent keys. Detaching a million keys moves four thousand shards and splits two.
 
 use super::Entry;
 use crate::model::Key;
@@ -8,8 +8,8 @@ use crate::model::simulation::bound;
 use imbl::OrdMap;
 use std::sync::Arc;
 
-/// A shard with more rows is halved. Smaller ones are cut sooner, which a transaction may do 256 times, and more of
-/// them have to be moved.
+/// A larger shard is halved. Small shards are cheaper to split (up to 256 times per transaction), but more must be
+/// moved.
 const SHARD_ROWS: usize = 512;
 
 pub(super) type Shard = OrdMap<Key, Arc<Entry>>;
@@ -17,12 +17,12 @@ pub(super) type Shard = OrdMap<Key, Arc<Entry>>;
 /// Entries by key. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct EntryTable {
-    /// Each stands under a lower bound of its keys, which is above all keys of the shard before. None is empty.
+    /// Keyed by a lower bound that is greater than all keys of the previous shard. No shard is empty.
     shards: OrdMap<Key, Shard>,
     len: usize,
 }
 
-/// Where shards begin depends on the order of writes, and means nothing.
+/// Ignores shard boundaries, which depend on the order of writes.
 impl PartialEq for EntryTable {
     fn eq(&self, other: &EntryTable) -> bool {
         self.len == other.len && self.values().eq(other.values())
@@ -117,7 +117,7 @@ fn split_off(shard: &mut Shard, keys: &[Key]) -> Shard {
     keys.iter().filter_map(|key| shard.remove_with_key(key)).collect()
 }
 
-/// The rows with `prefix`, and the others. Whichever are fewer are moved.
+/// Splits a shard into the rows under `prefix` and the rest, moving the smaller part.
 fn cut(mut shard: Shard, prefix: &Key) -> (Shard, Shard) {
     let below = || shard.range(prefix.clone()..).map(|(key, _)| key).take_while(|key| key.starts_with(prefix));
     let moves_below = below().count() * 2 <= shard.len();
@@ -135,7 +135,7 @@ mod tests {
     fn a_cut_leaves_the_larger_part_where_it_is() {
         let row = |key: Key| Arc::new(Entry { key, value: [].into(), flags: 0, hold: None, create_index: 1, modify_index: 1 });
         let shard: Shard = (0..300).map(|n| Key::from(&*format!("k/{n:03}"))).map(|key| (key.clone(), row(key))).collect();
-        // A row that was moved lies in other memory.
+        // A moved row has a different address.
         let stays = |part: &Shard, key: &[u8]| std::ptr::eq(part.get(key).unwrap(), shard.get(key).unwrap());
         let (below, others) = cut(shard.clone(), &"k/".into());
         assert!((below.len(), others.len()) == (300, 0) && stays(&below, b"k/250"));

@@ -6,7 +6,7 @@ use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A state that counts its commands, at a clock of its own.
+/// A state with its own index counter and clock.
 #[derive(Default)]
 struct Store {
     state: State,
@@ -182,7 +182,7 @@ fn a_key_deleted_again_keeps_its_later_tombstone() {
     assert_eq!(store.state.kv().tombstones.get(b"a".as_slice()), Some(&4));
 }
 
-/// The store as one would write it without a thought for speed: a list of everything that ever happened to a key.
+/// Reference model: a list of everything that ever happened to each key.
 #[derive(Default)]
 struct Naive {
     rows: BTreeMap<Vec<u8>, (Vec<u8>, u64, Index, Index)>,

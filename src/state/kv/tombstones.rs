@@ -1,8 +1,8 @@
-//! The memory of what was deleted.
+//! KV tombstones.
 //!
-//! A deletion leaves a tombstone so that the index of a prefix rises when a key below it goes away. Tombstones are
-//! forgotten after a while, or when they take too much room. The highest index among the forgotten ones stays, so a
-//! client that comes back with an older index is told to look again rather than left waiting.
+//! A deletion leaves a tombstone, so that the index of a prefix rises when a key under it is deleted. Tombstones are
+//! reaped by age and total size. The highest reaped index is kept, so a blocking query with an older index returns
+//! instead of missing a deletion.
 
 use super::Kv;
 use crate::model::simulation::is_planted_every;
@@ -12,15 +12,15 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a deletion is remembered if there is room.
+/// How long a tombstone is kept, space permitting.
 pub const TOMBSTONE_LIFE: Duration = Duration::from_secs(15 * 60);
-/// Deletions are forgotten in steps of this long, so that one command serves many.
+/// Granularity of reaping, so that one command reaps many tombstones.
 pub const REAP_STEP: Duration = Duration::from_secs(30);
-/// Beyond this, the oldest tombstones are forgotten before their time.
+/// Above this size the oldest tombstones are reaped early.
 pub(super) const MAX_BYTES: usize = 8 << 20;
-/// What a tombstone is reckoned beside its key.
+/// Estimated overhead of a tombstone, in addition to its key.
 const TOMBSTONE_BYTES: usize = 256;
-/// Every read of a prefix or of an absent key looks through the tombstones of prefixes.
+/// Limit on prefix tombstones, which every read of a prefix or a missing key scans.
 const MAX_TREES: usize = 64;
 /// Tombstones, and detached rows, that one [`crate::state::KvCommand::ReapTombstones`] clears.
 pub(super) const REAP_SLICE: usize = 4_096;
@@ -34,7 +34,7 @@ pub(in crate::state) struct TombstoneBatch {
     pub keys: Arc<Vec<Key>>,
 }
 
-/// Stands for every key with its prefix, whether that key was there or not.
+/// A tombstone for every key under a prefix, whether or not that key existed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(in crate::state) struct TreeTombstone {
     pub prefix: Key,
@@ -43,7 +43,7 @@ pub(in crate::state) struct TreeTombstone {
 }
 
 impl Kv {
-    /// Deletes keys that are there, and whose locks and timers are gone already.
+    /// Deletes existing keys and leaves tombstones. Their locks and timers must already be removed.
     pub(in crate::state) fn tombstone_keys(&mut self, at: AppliedAt, mut keys: Vec<Key>, touched: &mut Touched) {
         if keys.is_empty() {
             return;
@@ -82,7 +82,7 @@ impl Kv {
         self.index = at.index;
     }
 
-    /// The last deletion that left no tombstone of single keys: of a prefix that `counts`, or one that is forgotten.
+    /// Index of the last deletion without per-key tombstones: a prefix for which `counts` is true, or a reaped one.
     pub(super) fn last_unlisted_delete(&self, counts: impl Fn(&Key) -> bool) -> Index {
         self.tree_tombstones.iter().filter(|tree| counts(&tree.prefix)).map(|tree| tree.index).fold(self.reaped, Index::max)
     }
@@ -101,7 +101,7 @@ impl Kv {
     }
 
     pub(super) fn reap(&mut self, at: AppliedAt) {
-        // An older server forgets all that is due at once, and all servers must forget the same.
+        // An older server reaps everything due at once, and all servers must reap the same tombstones.
         let mut left = if at.format >= FormatLevel::SLICED_DELETES { REAP_SLICE } else { usize::MAX };
         while let Some((index, batch)) = self.due_batch(at.at, at.format).filter(|_| left > 0).cloned() {
             for key in batch.keys.iter() {
@@ -120,8 +120,8 @@ impl Kv {
     }
 }
 
-/// Old enough, counted in whole steps, or stamped so far ahead that the clock was wrong: forgetting too early only
-/// costs readers a look.
+/// Whether a tombstone is old enough, in whole steps, or so far in the future that the clock was wrong. Reaping early
+/// only causes a spurious wake-up.
 fn is_due(deleted: Timestamp, now: Timestamp) -> bool {
     let dies = deleted.as_unix_nanos().saturating_add(TOMBSTONE_LIFE.as_nanos() as u64);
     let dies = dies.checked_next_multiple_of(REAP_STEP.as_nanos() as u64).unwrap_or(u64::MAX);

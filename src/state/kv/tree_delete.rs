@@ -1,9 +1,9 @@
-//! Deleting a prefix with so many keys that visiting each would hold up everybody else.
+//! Deletion of prefixes so large that visiting each key would stall the state machine.
 //!
-//! The command detaches the rows from the table, which hides them from all readers at its index, and leaves one
-//! tombstone for the prefix. Every later command clears a slice of the detached rows: it frees their memory, stops
-//! their timers and takes them from their sessions. Until then such a timer or lock counts only if the table confirms
-//! it. So detached rows never change an answer, and snapshots leave them out.
+//! The command detaches the rows from the table, which hides them from readers atomically, and leaves one tombstone for
+//! the prefix. Each later command clears a batch of detached rows: it frees them, stops their timers and removes them
+//! from their sessions. Until then such a timer or lock is valid only if the table confirms it. Detached rows therefore
+//! never affect a result, and snapshots omit them.
 
 use super::table::Shard;
 use super::{Entry, Kv, LinkedTables};
@@ -13,14 +13,14 @@ use crate::state::AppliedAt;
 use crate::state::timers::Timer;
 use std::sync::Arc;
 
-/// Keys that the prefix deletions of one command remove one by one, at about 3 µs each.
+/// Maximum keys that one command's prefix deletions remove individually, at about 3 µs each.
 const MAX_ONE_BY_ONE: usize = 1_024;
 
 /// Rows that were deleted and are not yet cleared.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct DetachedRows(imbl::Vector<Shard>);
 
-/// They are no part of what a state means.
+/// Detached rows do not affect the equality of states.
 impl PartialEq for DetachedRows {
     fn eq(&self, _other: &DetachedRows) -> bool {
         true

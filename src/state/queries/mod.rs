@@ -1,5 +1,4 @@
-//! Prepared queries: questions about a service that are kept and asked by name, and templates that answer every name
-//! they are a prefix of.
+//! Prepared queries: stored service lookups that are executed by name, and templates that match names by prefix.
 
 pub(super) mod section;
 mod spec;
@@ -15,47 +14,47 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A change to the prepared queries. Answered [`Reply::Done`] or refused.
+/// A change to the prepared queries. Returns [`Reply::Done`] unless rejected.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum QueryCommand {
-    /// Keeps a new one.
+    /// Creates a query.
     Create {
-        /// An id drawn for it, as a UUID in lower case.
+        /// A newly generated lowercase UUID.
         id: String,
-        /// The query.
+        /// The definition.
         query: QuerySpec,
     },
-    /// Replaces one.
+    /// Replaces a query.
     Update {
         /// The id of the query to replace.
         id: String,
-        /// The query.
+        /// The new definition.
         query: QuerySpec,
     },
-    /// Removes one.
+    /// Deletes a query.
     Delete {
         /// The id of the query to delete.
         id: String,
     },
 }
 
-/// A prepared query that is kept.
+/// A stored prepared query.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PreparedQuery {
-    /// Its id, a UUID in lower case.
+    /// A lowercase UUID.
     pub id: String,
-    /// What was asked to be kept.
+    /// The definition.
     pub spec: QuerySpec,
-    /// When it came to be.
+    /// Index at which the query was created.
     pub create_index: Index,
-    /// When it last changed.
+    /// Index of the last modification.
     pub modify_index: Index,
-    /// A template's expression, made ready.
+    /// A template's compiled regular expression.
     #[serde(skip)]
     regexp: Option<Regex>,
 }
 
-/// The expression is made of the rest.
+/// Ignores the compiled expression, which is derived from the definition.
 impl PartialEq for PreparedQuery {
     fn eq(&self, other: &PreparedQuery) -> bool {
         (&self.id, &self.spec, self.create_index, self.modify_index) == (&other.id, &other.spec, other.create_index, other.modify_index)
@@ -63,10 +62,10 @@ impl PartialEq for PreparedQuery {
 }
 
 impl PreparedQuery {
-    /// The query that the name asked for makes of it; itself if it is no template.
+    /// Renders a template for the requested name. A plain query is returned unchanged.
     ///
     /// # Errors
-    /// A field cannot be read as a template: it was kept by an older release.
+    /// If a field stored by an older release is not a valid template.
     pub fn resolve(&self, asked: &TemplateInput<'_>) -> Result<QuerySpec, TemplateError> {
         match self.spec.is_template() {
             true => template::render(&self.spec, self.regexp.as_ref(), asked),
@@ -75,54 +74,53 @@ impl PreparedQuery {
     }
 }
 
-/// The table.
+/// The table of prepared queries.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Queries {
     rows: OrdMap<String, Arc<PreparedQuery>>,
-    /// Ids by name without case, of those that are no templates.
+    /// IDs of plain queries, by case-folded name.
     names: OrdMap<String, String>,
-    /// Ids by prefix without case, of templates.
+    /// IDs of templates, by case-folded prefix.
     prefixes: OrdMap<String, String>,
-    /// Sessions with the ids of what is bound to them.
+    /// Pairs of session ID and the ID of a query bound to it.
     bound: OrdSet<(String, String)>,
     index: Index,
 }
 
-/// What a name or id leads to.
+/// The result of looking up a name or ID.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Resolved<'a> {
-    /// To this query.
+    /// The matching query or template.
     Query(&'a Arc<PreparedQuery>),
-    /// To a template's id, which alone says nothing.
+    /// The ID of a template, which cannot be rendered without a name.
     TemplateById,
-    /// No query answers to this id or name.
+    /// No match.
     Nothing,
 }
 
 impl Queries {
-    /// All of them, by id.
+    /// All queries, ordered by ID.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<PreparedQuery>> {
         self.rows.values()
     }
 
-    /// The one with this id.
+    /// The query with this ID.
     pub fn get(&self, id: &str) -> Option<&Arc<PreparedQuery>> {
         self.rows.get(id)
     }
 
-    /// One of those whose names end with a dot and `end`, compared without case.
+    /// Any query whose name ends with a dot and `end`, ignoring case.
     pub fn below(&self, end: &str) -> Option<&Arc<PreparedQuery>> {
         let end = format!(".{}", end.to_lowercase());
         self.names.iter().find(|(name, _)| name.ends_with(&end)).and_then(|(_, id)| self.rows.get(id))
     }
 
-    /// The last change.
+    /// Index of the last change.
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// What `text` leads to: the query with this id, else the one with this name, else the template with the longest
-    /// prefix of it.
+    /// Looks up `text` by ID, then by name, then by the longest template prefix.
     pub fn resolve(&self, text: &str) -> Resolved<'_> {
         let folded = text.to_lowercase();
         if let Some(query) = self.rows.get(&folded) {
@@ -136,7 +134,7 @@ impl Queries {
         id.and_then(|id| self.rows.get(id)).map_or(Resolved::Nothing, Resolved::Query)
     }
 
-    /// Why a query may not have its name, if so.
+    /// The error message, if the query's name is taken.
     fn conflict(&self, id: &str, spec: &QuerySpec) -> Option<String> {
         let (name, folded) = (&spec.name, spec.name.to_lowercase());
         let taken_by_other = |of: &OrdMap<String, String>| of.get(&folded).is_some_and(|holder| holder != id);
@@ -182,7 +180,7 @@ impl Queries {
         touched.add(Topic::Table(Table::Queries));
     }
 
-    /// Removes what is bound to a session that ends.
+    /// Deletes the queries bound to an invalidated session.
     pub(super) fn unbind(&mut self, index: Index, session: SessionId, touched: &mut Touched) {
         let session = session.to_string();
         let ids: Vec<String> =

@@ -7,17 +7,16 @@ use crate::state::snapshot::batches;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A run of rows by id, or the table's index.
+/// A batch of rows ordered by ID, or the table's index.
 #[derive(Serialize, Deserialize)]
 pub(in crate::state) enum QuerySection {
-    /// Rows.
     Rows(Vec<Arc<PreparedQuery>>),
-    /// The last change.
+    /// Index of the last change.
     Mark(Index),
 }
 
 impl QuerySection {
-    /// How many rows it has.
+    /// Number of rows.
     pub(in crate::state) fn len(&self) -> usize {
         match self {
             QuerySection::Rows(rows) => rows.len(),
@@ -32,7 +31,7 @@ pub(in crate::state) fn sections(queries: &Queries) -> impl Iterator<Item = Quer
     rows.chain((queries.index > 0).then_some(QuerySection::Mark(queries.index)))
 }
 
-/// Adds a run of rows. Whether they are in order and can be kept beside one another.
+/// Loads a section. Returns whether its rows are in order and free of conflicts.
 pub(in crate::state) fn add(queries: &mut Queries, section: QuerySection) -> bool {
     match section {
         QuerySection::Rows(rows) => rows.into_iter().all(|row| {
@@ -51,12 +50,12 @@ pub(in crate::state) fn add(queries: &mut Queries, section: QuerySection) -> boo
     }
 }
 
-/// Whether every session that a query is bound to is there.
+/// Whether every bound session exists.
 pub(in crate::state) fn is_whole(state: &State) -> bool {
     state.queries.bound.iter().all(|(session, _)| super::is_session(state, session))
 }
 
-/// What a text is reckoned beside itself.
+/// Estimated encoding overhead of a string.
 const TEXT: usize = 8;
 
 fn bytes_of(row: &PreparedQuery) -> usize {

@@ -1,4 +1,4 @@
-//! What a prepared query says.
+//! The definition of a prepared query.
 
 use crate::model::Secret;
 use crate::state::checks::Check;
@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The one type of template there is: it answers every name that begins with its own.
+/// The only template type: matches every name that starts with the template's name.
 pub const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
-/// A prepared query as it was asked to be kept.
+/// The definition of a prepared query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuerySpec {
-    /// Its name, compared without case; a template's prefix. May be empty.
+    /// Case-insensitive name, or a template's prefix. May be empty.
     pub name: String,
-    /// The session it ends with; empty if it does not.
+    /// The query is deleted when this session ends. May be empty.
     pub session: String,
-    /// The token it is executed with; empty is the caller's.
+    /// The ACL token used to execute it; if empty, the caller's.
     pub token: String,
-    /// Whether it is a template, and how.
+    /// Template settings, if it is a template.
     pub template: TemplateSpec,
-    /// What it asks for.
+    /// The instances to select.
     pub service: ServiceQuery,
-    /// How long DNS answers of it may be kept, as a duration; empty is the agent's default.
+    /// TTL of DNS responses, as a duration; if empty, the agent's default.
     pub dns_ttl: String,
 }
 
@@ -32,52 +32,52 @@ impl QuerySpec {
         !self.name.is_empty() || self.is_template()
     }
 
-    /// Replaces its token, if it has one, for a client that may not see secrets.
+    /// Redacts the token, for a client that may not see secrets.
     pub fn hide_token(&mut self) {
         if !self.token.is_empty() {
             Secret::HIDDEN.clone_into(&mut self.token);
         }
     }
 
-    /// Whether its fields are filled in from the name it is asked by.
+    /// Whether its fields are interpolated from the requested name.
     pub fn is_template(&self) -> bool {
         !self.template.kind.is_empty()
     }
 }
 
-/// What makes a query a template.
+/// The template settings of a prepared query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemplateSpec {
     /// [`NAME_PREFIX_MATCH`], or empty for no template.
     pub kind: String,
-    /// An expression whose groups `${match(N)}` gives. May be empty.
+    /// A regular expression whose groups are available as `${match(N)}`. May be empty.
     pub regexp: String,
-    /// Whether tags that come out empty are left out.
+    /// Whether tags that render as empty are dropped.
     pub remove_empty_tags: bool,
 }
 
-/// The instances a prepared query asks for.
+/// The instances that a prepared query selects.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServiceQuery {
     /// The service's name.
     pub service: String,
-    /// So many of the nearest other datacenters are asked if this one has no instance.
+    /// Number of nearest datacenters to fail over to if there is no local instance.
     pub nearest_n: u32,
-    /// These are asked after those, in order.
+    /// Datacenters to try after those, in order.
     pub datacenters: Vec<String>,
     /// Whether instances with warnings are left out too; critical ones always are.
     pub only_passing: bool,
-    /// Checks that do not count.
+    /// Checks to ignore when filtering by health.
     pub ignore_check_ids: Vec<String>,
-    /// The node that instances are sorted by their distance from; empty does not sort.
+    /// Sort instances by distance from this node. Unsorted if empty.
     pub near: String,
-    /// Tags an instance must have, compared without case; with a `!` before it, must not have.
+    /// Required tags, case-insensitive. A leading `!` excludes the tag.
     pub tags: Vec<String>,
-    /// Pairs the node's meta must have.
+    /// Required node metadata.
     pub node_meta: BTreeMap<String, String>,
-    /// Pairs the instance's meta must have.
+    /// Required service metadata.
     pub service_meta: BTreeMap<String, String>,
-    /// Kept for clients, without effect here.
+    /// Stored for compatibility; has no effect.
     pub connect: bool,
 }
 

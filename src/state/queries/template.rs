@@ -5,54 +5,54 @@ use regex::{Regex, RegexBuilder};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-/// The most memory an expression may take when it is made ready, in bytes.
+/// Size limit of a compiled regular expression, in bytes.
 const MAX_REGEXP_BYTES: usize = 1 << 20;
 
-/// The most that the expressions of one template may fill in together, in bytes.
+/// Limit on the total text interpolated into one template, in bytes.
 const MAX_FILLED_BYTES: usize = 64 << 10;
 
-/// The longest name that a `Regexp` is tried on, in bytes. `(.{1,253})$` takes 12 µs a byte, while others wait.
+/// Longest name matched against a `Regexp`, in bytes. `(.{1,253})$` takes 12 µs per byte and blocks other requests.
 const MAX_MATCHED_BYTES: usize = 1 << 10;
 
-/// Why a query is no template.
+/// Why a template is invalid or cannot be rendered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// Its type is unknown.
+    /// Unknown template type.
     #[error("Bad Template.Type '{0}'")]
     Kind(String),
-    /// Its expression is none.
+    /// Invalid regular expression.
     #[error("Bad Template.Regexp: {0}")]
     Regexp(String),
-    /// The name that was asked for makes too much of it.
+    /// The requested name expands to too much text.
     #[error("the template fills in more than {MAX_FILLED_BYTES} bytes, the last of them in {0}: ask for a shorter name")]
     TooLong(String),
-    /// The name that was asked for, of so many bytes, would take too long to match.
+    /// The requested name, of this many bytes, is too long to match.
     #[error("the name has {0} bytes, and a template with a Regexp takes at most {MAX_MATCHED_BYTES}: ask for a shorter name")]
     LongName(usize),
-    /// A field cannot be read.
+    /// A field has a syntax error.
     #[error("Bad format '{text}' in {field}, column {column}: {rule}")]
     Format {
         /// The field's name.
         field: String,
-        /// What it holds.
+        /// The field's content.
         text: String,
-        /// Where, counted in characters from 1.
+        /// Position of the error in characters, starting at 1.
         column: usize,
-        /// What is wrong there.
+        /// Description of the error.
         rule: String,
     },
 }
 
-/// What a template is filled in from.
+/// The variables available to a template.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TemplateInput<'a> {
-    /// The name asked for.
+    /// The requested name.
     pub name: &'a str,
-    /// The segment of the agent that was asked.
+    /// The segment of the agent that received the request.
     pub segment: &'a str,
 }
 
-/// What stands in a field.
+/// A parsed piece of a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum TemplatePart {
     Text(String),
@@ -63,7 +63,7 @@ enum TemplatePart {
     Segment,
 }
 
-/// Whether a query can be kept: its fields can be read if it is a template. Gives its expression, made ready.
+/// Validates a query, including its fields if it is a template. Returns the compiled regular expression.
 pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
     if !spec.is_template() {
         return Ok(None);
@@ -75,16 +75,16 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
         "" => None,
         text => {
             let made = RegexBuilder::new(text).size_limit(MAX_REGEXP_BYTES).build();
-            // It is drawn over several lines otherwise.
+            // The error message would otherwise span several lines.
             Some(made.map_err(|e| TemplateError::Regexp(e.to_string().split_whitespace().collect::<Vec<_>>().join(" ")))?)
         }
     };
-    // Without a name nothing is filled in, so servers of all releases take the same templates.
+    // With an empty name nothing is interpolated, so all releases accept the same templates.
     render(&QuerySpec { name: String::new(), ..spec.clone() }, regexp.as_ref(), &TemplateInput::default())?;
     Ok(regexp)
 }
 
-/// The query that `asked` makes of a template.
+/// Renders a template for `asked`.
 pub(super) fn render(spec: &QuerySpec, regexp: Option<&Regex>, asked: &TemplateInput<'_>) -> Result<QuerySpec, TemplateError> {
     if regexp.is_some() && asked.name.len() > MAX_MATCHED_BYTES {
         return Err(TemplateError::LongName(asked.name.len()));
@@ -132,7 +132,7 @@ fn parse(field: &str, text: &str) -> Result<Vec<TemplatePart>, TemplateError> {
     let mut parts = Vec::new();
     let mut rest = text;
     while let Some(at) = rest.find("${") {
-        // Another dollar sign before it takes its meaning away.
+        // A preceding dollar sign escapes it.
         if rest[..at].ends_with('$') {
             parts.push(TemplatePart::Text(format!("{}${{", &rest[..at - 1])));
             rest = &rest[at + 2..];

@@ -96,7 +96,7 @@ fn what_is_not_there_cannot_be_changed() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
-    /// Against a list that is searched from end to end.
+    /// Compared with a linear scan.
     #[test]
     fn a_name_leads_where_a_search_of_all_queries_leads(
         steps in proptest::collection::vec((0u128..5, "[aB]{0,2}", 0u8..4), 0..30),

@@ -162,7 +162,7 @@ fn one_that_nobody_goes_on_with_is_due_to_be_forgotten() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
-    /// A server that is sent a snapshot in the middle of a restore ends where the others end.
+    /// A server that installs a Raft snapshot during a restore ends in the same state as the others.
     #[test]
     fn a_snapshot_taken_during_a_restore_goes_on_with_it(
         before in proptest::collection::vec(a_command(), 0..20),

@@ -19,23 +19,23 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The instances of the catalog. Names of services are compared without case, as Consul's catalog does.
+/// The service instances of the catalog. Service names are case-insensitive, as in Consul.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Services {
     rows: Ordered<ByNodeAndId>,
     by_name: Ordered<ByName>,
-    /// Those with an address of their own, by node and id.
+    /// Instances that have their own address, as node and ID.
     by_address: AddressIndex<(Arc<str>, Arc<str>)>,
     pub(super) names: OrdMap<Arc<str>, NameSummary>,
-    /// Names that have no instance any more.
+    /// Services whose last instance was removed.
     pub(super) gone: RemovedNames,
-    /// The last change of any row.
+    /// Index of the last change to any row.
     pub(super) index: Index,
-    /// The last time that a name came or went with the tags it came or went with.
+    /// Index of the last change to the list of names and tags.
     pub(super) listed: Index,
 }
 
-/// What is known of a name as long as it has instances.
+/// Summary of a service that has instances.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct NameSummary {
     pub(super) instances: u64,
@@ -48,7 +48,7 @@ pub(super) struct NameSummary {
     pub(super) recent: RecentChanges,
 }
 
-/// A node by its name in lower case, and the ID of an instance there unless all are meant.
+/// A lowercase node name, and an instance ID or `None` for all instances on the node.
 pub(super) type InstancePlace<'a> = (&'a Arc<str>, Option<&'a str>);
 
 impl NameSummary {
@@ -69,7 +69,7 @@ impl RowOrder for ByNodeAndId {
     }
 }
 
-/// An instance among those of its service, with its own checks.
+/// An entry of the by-service index: an instance with its own checks.
 #[derive(Debug, Clone, PartialEq)]
 struct IndexedInstance {
     row: Arc<Service>,
@@ -96,12 +96,12 @@ fn place(row: &Service) -> (Arc<str>, Arc<str>) {
 }
 
 impl Services {
-    /// An instance by its node's name in lower case and its id.
+    /// Looks up an instance by lowercase node name and ID.
     pub fn at(&self, folded: &str, id: &str) -> Option<&Arc<Service>> {
         self.rows.get((folded, id, ""))
     }
 
-    /// The instances on a node, given by its name in lower case, by id.
+    /// The instances on the node with lowercase name `folded`, ordered by ID.
     pub fn on<'a>(&'a self, folded: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
         self.rows.from((folded, "", "")).take_while(move |row| *row.home.folded == *folded)
     }
@@ -124,7 +124,7 @@ impl Services {
         })
     }
 
-    /// Where a large service changed lately.
+    /// The change log of a large service.
     pub(super) fn recent_changes(&self, name: &str) -> RecentChanges {
         self.names.get(&*folded(name)).map(|name| name.recent.clone()).unwrap_or_default()
     }
@@ -134,22 +134,22 @@ impl Services {
         self.rows.iter()
     }
 
-    /// The first instance, by node and id, with that address of its own.
+    /// The first instance, by node and ID, whose own address is `address`.
     pub fn at_address(&self, address: IpAddr) -> Option<&Arc<Service>> {
         self.all_at_address(address).next()
     }
 
-    /// All instances with this address of their own, by node and id.
+    /// All instances whose own address is `address`, ordered by node and ID.
     pub fn all_at_address(&self, address: IpAddr) -> impl Iterator<Item = &Arc<Service>> {
         self.by_address.at(address).filter_map(|(node, id)| self.at(node, id))
     }
 
-    /// How many there are.
+    /// Number of instances.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there are none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.rows.len() == 0
     }
@@ -164,13 +164,13 @@ impl Services {
         self.names.get(&*folded(name)).map_or(0, |name| name.instances)
     }
 
-    /// The last change of any row.
+    /// Index of the last change to any row.
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// How current an answer about the instances of a service and their checks is. For one that is not there clients
-    /// are told when any service last lost its last instance.
+    /// Index marks for a health read of a service. A missing service reports the index at which any service was last
+    /// removed.
     pub fn marks_of_health(&self, name: &str) -> IndexMarks {
         self.names.get(&*folded(name)).map_or_else(|| self.marks_of_none(name), |name| IndexMarks::at(name.health))
     }
@@ -180,14 +180,14 @@ impl Services {
         self.names.get(&*folded(name)).map_or(0, |name| name.instances as usize)
     }
 
-    /// How current an answer about the instances of a service alone is: told with the index of their health.
+    /// Index marks for a read of a service's instances without checks. The reported index is that of the health read.
     pub fn marks_of_rows(&self, name: &str) -> IndexMarks {
         self.names
             .get(&*folded(name))
             .map_or_else(|| self.marks_of_none(name), |name| IndexMarks { index: name.health, changed: name.rows })
     }
 
-    /// How current an answer about the checks of a service's instances is.
+    /// Index marks for a read of the checks of a service's instances.
     pub fn marks_of_checks(&self, name: &str) -> IndexMarks {
         self.names
             .get(&*folded(name))
@@ -199,12 +199,12 @@ impl Services {
         IndexMarks { index, changed: self.gone.at(&folded(name)) }
     }
 
-    /// How current the list of names and tags is.
+    /// Index marks for the list of service names and tags.
     pub fn marks_of_list(&self) -> IndexMarks {
         IndexMarks { index: self.index, changed: self.listed }
     }
 
-    /// The names of the services on a node, given by its name, all in lower case.
+    /// The lowercase names of the services on the node with lowercase name `folded`.
     pub(super) fn names_on(&self, folded: &str) -> BTreeSet<Arc<str>> {
         self.on(folded).map(|row| row.folded_name().clone()).collect()
     }
@@ -213,7 +213,8 @@ impl Services {
         self.rows.last()
     }
 
-    /// Puts a row in, for a new instance or in place of one with the same name, and counts. Marks are the caller's.
+    /// Inserts an instance, or replaces one with the same service name, and updates the counts. The caller updates the
+    /// marks.
     pub(super) fn put(&mut self, row: Arc<Service>) {
         let name = row.folded_name().clone();
         let seat = self.by_name.get(key_by_name(&row));
@@ -233,14 +234,14 @@ impl Services {
         }
     }
 
-    /// Says which checks an instance has, if it is there.
+    /// Sets the checks stored with an instance, if it exists.
     pub(super) fn set_own(&mut self, folded: &str, id: &str, own: OwnChecks) {
         if let Some(row) = self.at(folded, id).cloned() {
             self.by_name.put(IndexedInstance { row, own });
         }
     }
 
-    /// Takes a row out, and its name if it was the last.
+    /// Removes an instance, and its service if it was the last.
     pub(super) fn take(&mut self, row: &Arc<Service>, index: Index) {
         self.rows.remove(ByNodeAndId::key(row));
         self.by_address.take(row.address(), place(row));
@@ -253,10 +254,10 @@ impl Services {
         }
     }
 
-    /// The rows of `name`, in lower case, or their node, changed.
+    /// Records a change to an instance of the lowercase `name`, or to its node.
     pub(super) fn note_rows(&mut self, name: &Arc<str>, place: InstancePlace<'_>, index: Index, touched: &mut Touched) {
         if let Some(name) = self.names.get_mut(name) {
-            // A name that has just come: whatever was known of it before was another's.
+            // A newly added service does not inherit the marks of an earlier one with its name.
             name.checks = if name.rows == 0 { index } else { name.checks };
             name.rows = index;
             name.note(index, place);
@@ -265,7 +266,7 @@ impl Services {
         touched.add(Topic::ServiceHealth(name.clone()));
     }
 
-    /// Checks that count for the instances of `name`, in lower case, changed.
+    /// Records a change to checks that affect the instances of the lowercase `name`.
     pub(super) fn note_health(
         &mut self,
         name: &Arc<str>,
@@ -284,7 +285,7 @@ impl Services {
         touched.add(Topic::ServiceHealth(name.clone()));
     }
 
-    /// Each instance stands once in both orders, beside its own checks, and is counted under its service's name.
+    /// Asserts that each instance is in both indexes once, with its own checks, and is counted under its service.
     pub(super) fn check_invariants(&self, checks: &CheckTable) {
         assert_eq!(self.rows.len(), self.by_name.len(), "both orders hold the same instances");
         for row in self.rows.iter() {
@@ -297,7 +298,7 @@ impl Services {
         assert_eq!(count_names(self.rows.iter().map(|row| row.folded_name())), counted, "names count their instances");
     }
 
-    /// A row changed; `listed` says whether the list of names and tags may look different now.
+    /// Records a row change. `listed` is whether the list of names and tags may have changed.
     pub(super) fn note_table(&mut self, index: Index, listed: bool, touched: &mut Touched) {
         self.index = index;
         touched.add(Topic::Table(Table::Services));
@@ -308,11 +309,11 @@ impl Services {
     }
 }
 
-/// Whose check it is.
+/// The level at which a check is registered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CheckOwner {
     /// The check belongs to an instance of the service.
     Instance,
-    /// The check belongs to the node, so it counts for every instance there.
+    /// The check belongs to the node, so it affects every instance there.
     Node,
 }

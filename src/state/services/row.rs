@@ -1,4 +1,4 @@
-//! One instance of a service, as the catalog keeps it: what many instances have in common is kept once.
+//! A service instance as stored in the catalog. Fields common to many instances are interned.
 
 use crate::model::{Index, Mesh, NodeName, Pairs, ServiceAddress, ServiceSpec, TagAuthority, Weights};
 use crate::state::interner::RowInterner;
@@ -6,7 +6,7 @@ use crate::state::node_key::{NodeKey, folded_shared};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A row of the catalog. Cloning shares everything.
+/// A service instance in the catalog. Clones share all data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     pub(in crate::state) home: Arc<NodeKey>,
@@ -19,18 +19,18 @@ pub struct Service {
     modify_index: Index,
 }
 
-/// What an instance is called and labelled: its checks show it as well.
+/// An instance's service name and tags, shared with its checks.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "EncodedLabel")]
 pub(crate) struct InstanceLabel {
     pub(in crate::state) name: Arc<str>,
     pub(in crate::state) tags: Box<[Arc<str>]>,
-    /// The name in the form it is compared in.
+    /// The case-folded name.
     #[serde(skip_serializing)]
     pub(in crate::state) folded: Arc<str>,
 }
 
-/// A label as it is encoded.
+/// The serialized form of a label.
 #[derive(Deserialize)]
 struct EncodedLabel {
     name: Arc<str>,
@@ -43,7 +43,7 @@ impl From<EncodedLabel> for InstanceLabel {
     }
 }
 
-/// What the instances of a service have in common, as a rule.
+/// The fields that the instances of a service usually share.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct SharedService {
     pub(in crate::state) label: Arc<InstanceLabel>,
@@ -54,19 +54,19 @@ pub(crate) struct SharedService {
     mesh: Option<Box<Mesh>>,
 }
 
-/// One of an instance's further addresses.
+/// An additional address of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedAddress {
-    /// What it is for (`lan`, `wan`, ..).
+    /// The address's purpose (`lan`, `wan`, ..).
     pub tag: Arc<str>,
     /// An address or host name.
     pub address: Arc<str>,
-    /// Its port.
+    /// The port at that address.
     pub port: i64,
 }
 
 impl Service {
-    /// A row that shares nothing with others: for what is not in a catalog.
+    /// A row without interning, for use outside a catalog.
     pub fn new(node: &NodeName, spec: &ServiceSpec, create_index: Index, modify_index: Index) -> Service {
         let home = Arc::new(NodeKey::from(node.clone()));
         Service::pooled(&mut RowInterner::default(), home, spec, create_index, modify_index)
@@ -100,18 +100,18 @@ impl Service {
         Service { home, id, shape, address, tagged_addresses, port: spec.port, create_index, modify_index }
     }
 
-    /// The same row under another name of its node.
+    /// A copy for a renamed node.
     pub(in crate::state) fn moved(&self, home: Arc<NodeKey>, index: Index) -> Service {
         Service { home, modify_index: index, ..self.clone() }
     }
 
-    /// The same with another address and port, for an answer.
+    /// A copy with another address and port, for a response.
     #[must_use]
     pub fn reached_at(&self, address: &str, port: i64) -> Service {
         Service { address: address.into(), port, ..self.clone() }
     }
 
-    /// Gives back what [`Service::pooled`] took.
+    /// Releases the parts interned by [`Service::pooled`].
     pub(in crate::state) fn release(&self, pools: &mut RowInterner) {
         pools.release_label(&self.shape.label);
         pools.release_service(&self.shape);
@@ -122,12 +122,12 @@ impl Service {
         pools.release_text(&self.address);
     }
 
-    /// Its node.
+    /// The node that the instance is on.
     pub fn node(&self) -> &NodeName {
         &self.home.name
     }
 
-    /// Its node's name in lower case.
+    /// The lowercase node name.
     pub fn folded_node(&self) -> &str {
         &self.home.folded
     }
@@ -137,27 +137,27 @@ impl Service {
         &self.id
     }
 
-    /// What it is an instance of.
+    /// The service name.
     pub fn name(&self) -> &Arc<str> {
         &self.shape.label.name
     }
 
-    /// The same in the form names of services are compared in.
+    /// The case-folded service name.
     pub fn folded_name(&self) -> &Arc<str> {
         &self.shape.label.folded
     }
 
-    /// Labels, in the order given, repeats kept.
+    /// Tags in the order given, including duplicates.
     pub fn tags(&self) -> &[Arc<str>] {
         &self.shape.label.tags
     }
 
-    /// Where it is; empty means at its node's address.
+    /// The instance's address; if empty, the node's applies.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Its port, which may be outside 0..=65535.
+    /// The port, which may be outside 0..=65535.
     pub fn port(&self) -> i64 {
         self.port
     }
@@ -167,42 +167,42 @@ impl Service {
         &self.shape.socket_path
     }
 
-    /// Further addresses, by their tags.
+    /// Additional addresses, ordered by tag.
     pub fn tagged_addresses(&self) -> &[TaggedAddress] {
         &self.tagged_addresses
     }
 
-    /// Pairs that mean something to the operator alone.
+    /// User-defined metadata.
     pub fn meta(&self) -> &Pairs {
         &self.shape.meta
     }
 
-    /// Its share of DNS answers.
+    /// Weights for DNS responses.
     pub fn weights(&self) -> Weights {
         self.shape.weights
     }
 
-    /// Who decides about its tags.
+    /// Whether the agent or the catalog owns the tags.
     pub fn tag_authority(&self) -> TagAuthority {
         self.shape.tag_authority
     }
 
-    /// What only a service mesh uses.
+    /// Service mesh fields, if any.
     pub fn mesh(&self) -> Option<&Mesh> {
         self.shape.mesh.as_deref()
     }
 
-    /// When it came to be.
+    /// Index at which the instance was created.
     pub fn create_index(&self) -> Index {
         self.create_index
     }
 
-    /// When it last changed.
+    /// Index of the last modification.
     pub fn modify_index(&self) -> Index {
         self.modify_index
     }
 
-    /// What was registered, as a copy.
+    /// Reconstructs the registration.
     pub fn spec(&self) -> ServiceSpec {
         let tagged = self.tagged_addresses.iter().map(|tagged| {
             let at = ServiceAddress { address: tagged.address.as_ref().to_owned(), port: tagged.port };
@@ -223,7 +223,7 @@ impl Service {
         }
     }
 
-    /// Whether `spec` is what was registered.
+    /// Whether the row matches `spec`.
     pub fn is_as(&self, spec: &ServiceSpec) -> bool {
         let shape = &*self.shape;
         *self.id == *spec.id

@@ -1,4 +1,4 @@
-//! How sessions end, and what becomes of what they held.
+//! Session invalidation, and its effect on held keys.
 
 use super::{Behavior, LockDelays, MAX_LOCK_DELAY};
 use crate::model::simulation::is_planted;
@@ -6,13 +6,12 @@ use crate::model::{SessionId, Touched};
 use crate::state::timers::Timer;
 use crate::state::{AppliedAt, State};
 
-/// Ends a session, if it is there: its keys are released or deleted, and nobody locks them until its lock-delay is
-/// over.
+/// Invalidates a session, if it exists: releases or deletes its keys, and starts the lock-delay on them.
 pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, touched: &mut Touched) {
     let Some(session) = state.sessions.take(id) else { return };
     state.timers.clear(&Timer::Session(id), touched);
     state.queries.unbind(at.index, id, touched);
-    // A session may still list keys that went with a large prefix.
+    // A session may still list keys removed by a bulk prefix deletion.
     let listed = state.sessions.held.remove(&id).unwrap_or_default().into_iter();
     let keys: Vec<_> = listed.filter(|key| state.kv.get(key).is_some_and(|entry| entry.session() == Some(id))).collect();
     match session.spec.behavior {
@@ -34,12 +33,12 @@ pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, tou
     state.sessions.note(at.index, touched);
 }
 
-/// Ends all of these sessions, those that are there.
+/// Invalidates those of the sessions that exist.
 pub(in crate::state) fn end_all(state: &mut State, at: AppliedAt, ids: Vec<SessionId>, touched: &mut Touched) {
     ids.into_iter().for_each(|id| end(state, at, id, touched));
 }
 
-/// The keys a session held can be locked again.
+/// Ends a session's lock-delay, so that its keys can be locked again.
 pub(in crate::state) fn end_lock_delay(state: &mut State, id: SessionId, touched: &mut Touched) {
     state.sessions.end_delay(id);
     state.timers.clear(&Timer::LockDelay(id), touched);

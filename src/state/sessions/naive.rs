@@ -1,5 +1,5 @@
-//! Keys and sessions as one would write them without a thought for speed: lists that are searched from end to end.
-//! Random lives of both must agree.
+//! A reference model of keys and sessions, using linear scans. It must agree with the state on random command
+//! sequences.
 
 use super::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec, SessionTtl};
 use crate::model::{CheckStatus, Index, Key, LockToken, NodeName, SessionId, Timestamp, Topic};
@@ -30,9 +30,9 @@ struct Row {
 struct Naive {
     keys: BTreeMap<Vec<u8>, Row>,
     sessions: BTreeMap<SessionId, (SessionSpec, Index)>,
-    /// Sessions that are gone, what they keep locked away, for how long and since when.
+    /// Lock-delays: the invalidated session, its keys, the duration and the start index.
     delays: Vec<(SessionId, Vec<Vec<u8>>, Duration, Index)>,
-    /// Which checks there are on which node, and whether they are critical.
+    /// The checks of each node, and whether they are critical.
     nodes: BTreeMap<String, BTreeMap<String, bool>>,
 }
 
@@ -217,7 +217,7 @@ impl Naive {
         }
     }
 
-    /// The rows of a transaction are compared by their number only, and the failures by their places.
+    /// Transactions are compared only by their row count and the positions of failures.
     fn txn(&mut self, index: Index, ops: &[TxnOp]) -> Reply {
         let before = self.clone();
         let mut errors = Vec::new();
@@ -245,7 +245,7 @@ impl Naive {
     }
 }
 
-/// What of a reply the naive one knows.
+/// Reduces a reply to what the model can predict.
 fn known(reply: Reply) -> Reply {
     match reply {
         Reply::Txn(TxnReply::Done(rows)) => {
@@ -347,12 +347,12 @@ fn an_op() -> impl Strategy<Value = TxnOp> {
     ]
 }
 
-/// What happens next. Which timers expire and which token is shown depends on what there is.
+/// The next step. Timers and tokens are chosen from the current state.
 #[expect(clippy::large_enum_variant, reason = "a few dozen live at once")]
 #[derive(Debug, Clone)]
 enum Move {
     Command(Command),
-    /// Those timers whose place among all is in here, as a leader saw them some time before.
+    /// Expires the timers at these positions, as a leader saw them earlier.
     Expire(Vec<usize>, bool),
     /// With the token that the lock on this key has now, or had when it was first seen locked.
     Fenced(Key, bool, KvCommand),
@@ -372,7 +372,7 @@ fn a_move() -> impl Strategy<Value = Move> {
     ]
 }
 
-/// Both, and what is remembered of the past.
+/// The state, the model, and values saved from earlier steps.
 #[derive(Default)]
 struct Pair {
     state: State,

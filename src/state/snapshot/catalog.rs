@@ -12,7 +12,7 @@ use crate::state::write_order::AcceptedWrites;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A run of rows of one table. Nodes come first, then instances and the marks of their names, then checks.
+/// A batch of rows of one table. Nodes come first, then instances and the marks of their names, then checks.
 #[derive(Serialize, Deserialize)]
 pub(super) enum CatalogSection {
     Nodes(Vec<(Arc<Node>, Index, Index)>),
@@ -30,11 +30,11 @@ pub(super) enum CatalogSection {
         gone_nodes: (Index, Index),
         gone_names: (Index, Index),
     },
-    /// What is still taken of the agents' writes.
+    /// The write fences of the agents.
     Fences(Vec<(NodeId, Arc<AcceptedWrites>)>),
 }
 
-/// What was registered on a node, when it came and when it changed.
+/// Node name, registration, create index and modify index.
 type CatalogRow<T> = (NodeName, T, Index, Index);
 
 pub(super) fn sections(state: &State) -> impl Iterator<Item = CatalogSection> + '_ {
@@ -61,7 +61,7 @@ pub(super) fn sections(state: &State) -> impl Iterator<Item = CatalogSection> + 
     nodes.chain(services).chain(names).chain(checks).chain(gone_nodes).chain(gone_names).chain(fences).chain([marks])
 }
 
-/// Adds a run of rows. Whether they are in order, and what they belong to is there.
+/// Loads a section. Returns whether its rows are in order and their owners exist.
 pub(super) fn add(state: &mut State, section: CatalogSection) -> bool {
     match section {
         CatalogSection::Nodes(rows) => rows.into_iter().all(|(node, services, checks)| add_node(state, node, services, checks)),
@@ -90,7 +90,7 @@ pub(super) fn add(state: &mut State, section: CatalogSection) -> bool {
     }
 }
 
-/// Whether every name has got its marks.
+/// Whether every service name has its marks.
 pub(super) fn is_whole(state: &State) -> bool {
     state.services.names.values().all(|name| name.rows > 0)
 }
@@ -103,7 +103,7 @@ fn add_node(state: &mut State, node: Arc<Node>, services: Index, checks: Index) 
     ascends && taken.is_none()
 }
 
-/// The home of the rows of a node that is there.
+/// The key of a node, if it exists.
 fn home_of(state: &State, node: &NodeName) -> Option<Arc<NodeKey>> {
     let folded = NodeKey::from(node.clone()).folded;
     state.nodes.rows.get(&folded).map(|slot| slot.home.clone()).filter(|home| home.name == *node)
@@ -137,7 +137,7 @@ fn add_check(state: &mut State, (node, spec, create_index, modify_index): Catalo
     ascends
 }
 
-/// What a text is reckoned beside itself.
+/// Estimated encoding overhead of a string.
 const TEXT: usize = 8;
 
 fn bytes_of_node(spec: &NodeSpec) -> usize {

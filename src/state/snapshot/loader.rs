@@ -1,41 +1,40 @@
-//! A state read as its bytes come, in pieces of any size.
+//! Incremental snapshot decoder, fed with pieces of any size.
 
 use super::{SnapshotSection, VERSION, WHAT, malformed};
 use crate::model::codec::{self, CodecError};
 use crate::state::State;
 use std::sync::Arc;
 
-/// A section that claims more bytes is none of ours.
+/// A section that declares a larger size is rejected.
 const MAX_SECTION_BYTES: usize = 256 << 20;
 
-/// Whose bytes they are.
+/// The source of the bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::state) enum SnapshotOrigin {
     /// This cluster's own snapshot.
     Own,
-    /// An archive, which holds tables alone: what a cluster went through is not to be had from another.
+    /// An archive, which may hold only tables and no cluster-specific state.
     Archive,
 }
 
-/// A state that is being read.
+/// A partially loaded state.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::state) struct Loader {
     origin: SnapshotOrigin,
     state: State,
-    /// The beginning of a section whose end is still to come. Shared between clones: views are made while a state is
-    /// read.
+    /// An incomplete section. Shared between clones, since views are taken during a load.
     rest: Arc<Vec<u8>>,
     read: u64,
     ended: bool,
 }
 
 impl Loader {
-    /// Nothing read yet.
+    /// An empty loader.
     pub(in crate::state) fn new(origin: SnapshotOrigin) -> Loader {
         Loader { origin, state: State::default(), rest: Arc::default(), read: 0, ended: false }
     }
 
-    /// Takes the next bytes in, wherever they are cut.
+    /// Feeds the next bytes, which may end anywhere.
     pub(in crate::state) fn take(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
         if self.rest.is_empty() {
             let consumed = self.consume(bytes)?;
@@ -51,7 +50,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Takes in the whole sections at the start of `bytes`; returns how long those are.
+    /// Loads the complete sections at the start of `bytes`, and returns their length.
     pub(in crate::state) fn consume(&mut self, bytes: &[u8]) -> Result<usize, CodecError> {
         let mut consumed = 0;
         while let Some(body) = body(&bytes[consumed..])? {
@@ -81,7 +80,7 @@ impl Loader {
         Ok(consumed)
     }
 
-    /// The state, if all of it has come.
+    /// Returns the state, or fails if it is incomplete.
     pub(in crate::state) fn finish(self) -> Result<State, CodecError> {
         let Loader { mut state, rest, ended, .. } = self;
         match ended && rest.is_empty() && state.is_whole() {
@@ -94,7 +93,7 @@ impl Loader {
     }
 }
 
-/// The body of the section at the start of `bytes`, if all of it is there.
+/// The body of the section at the start of `bytes`, if it is complete.
 pub(super) fn body(bytes: &[u8]) -> Result<Option<&[u8]>, CodecError> {
     let Some((length, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;

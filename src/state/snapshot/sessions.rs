@@ -1,4 +1,4 @@
-//! The sessions' part of a snapshot. What holds a lock, and which timers run, the rows say.
+//! The sessions' part of a snapshot. Lock holders and timers are rebuilt from the rows.
 
 use super::batches;
 use crate::model::simulation::is_planted;
@@ -11,18 +11,18 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A run of rows of one table. The nodes that sessions are on come before.
+/// A batch of rows of one table. Nodes must be loaded first.
 #[derive(Serialize, Deserialize)]
 pub(super) enum SessionSection {
     Sessions(Vec<Arc<Session>>),
-    /// By the session that was invalidated: how long, since when, which keys.
+    /// Invalidated session, duration, start index and keys.
     LockDelays(Vec<(SessionId, Duration, Index, Vec<Key>)>),
     Mark(Index),
 }
 
-/// What a session is reckoned beside its texts.
+/// Estimated size of a session without its strings.
 const SESSION: usize = 128;
-/// What a text is reckoned beside itself.
+/// Estimated encoding overhead of a string.
 const TEXT: usize = 8;
 
 pub(super) fn sections(state: &State) -> impl Iterator<Item = SessionSection> + '_ {
@@ -39,7 +39,7 @@ fn bytes_of(session: &Session) -> usize {
     SESSION + spec.name.len() + spec.node.as_str().len() + checks.chain(service_checks).sum::<usize>()
 }
 
-/// Adds a run of rows. Whether they are in order, and what they belong to is there.
+/// Loads a section. Returns whether its rows are in order and their owners exist.
 pub(super) fn add(state: &mut State, section: SessionSection) -> bool {
     match section {
         SessionSection::Sessions(rows) => rows.into_iter().all(|row| sessions::restore(state, row)),
@@ -54,7 +54,7 @@ pub(super) fn add(state: &mut State, section: SessionSection) -> bool {
     }
 }
 
-/// Notes what a key that is read says of its lock and its TTL.
+/// Registers the lock and TTL of a loaded key.
 pub(super) fn bind(state: &mut State, entry: &Entry) {
     if let Some(session) = entry.session() {
         state.sessions.hold(session, &entry.key);
@@ -64,7 +64,7 @@ pub(super) fn bind(state: &mut State, entry: &Entry) {
     }
 }
 
-/// Whether every lock is held by a session that is there.
+/// Whether every lock is held by an existing session.
 pub(super) fn is_whole(state: &State) -> bool {
     state.sessions.held.keys().all(|id| state.sessions.get(*id).is_some())
 }

@@ -1,4 +1,4 @@
-//! What a state's bytes hold, told without building the state.
+//! Statistics of an encoded state, computed without loading it.
 
 use super::catalog::CatalogSection;
 use super::loader::body;
@@ -9,7 +9,7 @@ use crate::state::kv::Entry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Rows and bytes of each table, counted while the bytes come.
+/// Streaming counter of the rows and bytes of each table.
 #[derive(Debug, Default)]
 pub struct Tally {
     tables: BTreeMap<&'static str, (u64, u64)>,
@@ -17,22 +17,22 @@ pub struct Tally {
     ended: bool,
 }
 
-/// What a state's bytes hold of one table.
+/// The size of one table in a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableSize {
-    /// Its name, as Consul calls such rows.
+    /// Consul's name for such rows.
     pub table: &'static str,
-    /// Rows.
+    /// Number of rows.
     pub rows: u64,
-    /// Bytes of them as they are stored.
+    /// Encoded size in bytes.
     pub bytes: u64,
 }
 
 impl Tally {
-    /// Takes the next bytes in, wherever they are cut; `each` is shown every key of the KV store with its entry.
+    /// Feeds the next bytes, which may end anywhere. Calls `each` for every KV entry.
     ///
     /// # Errors
-    /// They are no state.
+    /// If the bytes are not a valid state.
     pub fn take(&mut self, bytes: &[u8], each: &mut dyn FnMut(&Entry)) -> Result<(), CodecError> {
         self.rest.extend_from_slice(bytes);
         let mut consumed = 0;
@@ -74,10 +74,10 @@ impl Tally {
         Ok(())
     }
 
-    /// The tables, the largest first.
+    /// The tables, largest first.
     ///
     /// # Errors
-    /// The bytes ended too early.
+    /// If the input was truncated.
     pub fn finish(self) -> Result<Vec<TableSize>, CodecError> {
         if !self.ended || !self.rest.is_empty() {
             return Err(malformed("cut off"));

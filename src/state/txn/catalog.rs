@@ -9,7 +9,7 @@ use crate::state::services::Service;
 use crate::state::{AppliedAt, Condition, State};
 use std::sync::Arc;
 
-/// What texts call a row.
+/// How error messages refer to a row.
 enum RowName<'a> {
     Node(&'a str),
     Service(&'a str, &'a NodeName),
@@ -31,7 +31,7 @@ impl RowName<'_> {
         format!("{self} doesn't exist")
     }
 
-    /// Refuses to `act` on a row that was last changed at `existing`.
+    /// Checks `condition` against the modify index `existing`. `act` names the operation in the error.
     fn check_condition(&self, act: &str, condition: Condition, existing: Option<Index>) -> Result<(), String> {
         if condition.holds(existing) { Ok(()) } else { Err(format!("failed to {act} {self}, index is stale")) }
     }
@@ -44,7 +44,7 @@ fn find<'a>(state: &'a State, node: &NodeRef) -> Option<&'a Arc<Node>> {
     }
 }
 
-/// What a client called a node.
+/// The node's ID or name, for error messages.
 fn called(node: &NodeRef) -> String {
     node.id.filter(|_| node.name.is_empty()).map_or_else(|| node.name.clone(), |id| id.to_string())
 }
@@ -61,7 +61,7 @@ pub(super) fn check(state: &State, node: &NodeName, id: &str) -> Result<Arc<Chec
     state.checks.get(node.as_str(), id).cloned().ok_or_else(|| RowName::Check(id, node).missing())
 }
 
-/// Deleting what is not there is done, whatever the condition.
+/// Deleting a missing row succeeds, whatever the condition.
 fn check_deletion(named: &RowName<'_>, condition: Condition, existing: Option<Index>) -> Result<(), String> {
     existing.map_or(Ok(()), |index| named.check_condition("delete", condition, Some(index)))
 }

@@ -6,7 +6,7 @@ use crate::state::kv::{Entry, Kv, LinkedTables, LockRefused};
 use crate::state::{AppliedAt, KvCommand, Reply, State};
 use std::sync::Arc;
 
-/// A key as texts name it.
+/// Formats a key for error messages.
 fn named(key: &[u8]) -> String {
     quote(&String::from_utf8_lossy(key))
 }
@@ -15,7 +15,7 @@ pub(super) fn entry(kv: &Kv, key: &Key) -> Result<Arc<Entry>, String> {
     kv.get(key).cloned().ok_or_else(|| format!("key {} doesn't exist", named(key)))
 }
 
-/// What is answered for a key that is not there.
+/// The placeholder entry for a missing key.
 pub(super) fn nothing(key: &Key) -> Arc<Entry> {
     Arc::new(Entry { key: key.clone(), value: Box::default(), flags: 0, hold: None, create_index: 0, modify_index: 0 })
 }
@@ -43,7 +43,7 @@ pub(super) fn check_session(kv: &Kv, key: &Key, wanted: &str) -> Result<(), Stri
     Err(format!("failed session check for key {}, current session {} != {}", named(key), quote(&current), quote(wanted)))
 }
 
-/// What was to be done to a key, and why it was not.
+/// The error message for a failed KV operation.
 fn refused(command: &KvCommand) -> String {
     match command {
         KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } => format!("failed to set key {}, index is stale", named(key)),
@@ -96,7 +96,7 @@ pub(super) fn change(
     Ok(())
 }
 
-/// Whoever wrote a value has it already.
+/// Strips the value, which the writer already has.
 fn without_value(entry: &Entry) -> Arc<Entry> {
     let Entry { key, value: _, flags, hold, create_index, modify_index } = entry;
     Arc::new(Entry {

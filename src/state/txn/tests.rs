@@ -28,7 +28,7 @@ impl World {
         }
     }
 
-    /// Runs what fails, and sees that nothing of it was done.
+    /// Runs a failing transaction and asserts that it changed nothing.
     fn errors(&mut self, ops: Vec<TxnOp>) -> Vec<(u32, String)> {
         let before = self.state.clone();
         let TxnReply::Failed(errors) = self.run(ops) else { panic!("it was done") };

@@ -173,7 +173,7 @@ fn of_nodes_that_went_the_last_4096_are_remembered() {
     assert_eq!(fences.iter().count(), REMEMBERED);
     assert_eq!(fences.pass(&of(1, 4)), Ok(()), "the oldest is forgotten");
     assert_eq!(fences.pass(&of(2, 4)), Err(SUPERSEDED));
-    // One that comes back takes no room among the gone.
+    // A node that returns no longer counts as removed.
     fences.returned(NodeId::from_u128(2));
     fences.left(NodeId::from_u128(1), 9_999);
     assert_eq!((fences.gone.len(), fences.by_node.len()), (REMEMBERED, REMEMBERED + 1));
@@ -199,9 +199,9 @@ fn a_snapshot_whose_fences_contradict_its_nodes_is_refused() {
 enum Step {
     /// The agent writes a row that it is not writing already.
     Send(usize),
-    /// A write on its way arrives, given up or not.
+    /// An in-flight write arrives, abandoned or not.
     Arrive(usize),
-    /// The agent gives up a write it waits for.
+    /// The agent abandons a pending write.
     GiveUp(usize),
     /// The agent is restarted.
     Restart,
@@ -216,14 +216,14 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// An agent that writes rows by the rules: nothing twice at once.
+/// A well-behaved agent: at most one pending write per row.
 #[derive(Default)]
 struct Writer {
     life: u64,
     number: u64,
-    /// The row each write that is waited for is about.
+    /// The row of each pending write.
     open: BTreeMap<u64, usize>,
-    /// Everything that was sent and has not arrived.
+    /// Writes in flight.
     on_the_way: Vec<(WriteOrder, usize)>,
 }
 
@@ -240,7 +240,7 @@ impl Writer {
 }
 
 proptest! {
-    /// The law: of one row, what was sent later stands; and what its agent waits for is never refused.
+    /// For each row the write sent last wins, and a write that is still awaited is never rejected.
     #[test]
     fn a_write_that_is_waited_for_is_taken_and_one_about_a_row_that_a_newer_one_changed_is_not(steps in vec(step(), 0..120)) {
         let (mut fences, mut writer) = (AcceptedByAgent::default(), Writer { life: 1, ..Writer::default() });

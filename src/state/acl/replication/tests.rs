@@ -28,7 +28,7 @@ impl Site {
         self.0.acl().global_rows().map(|row| row.with_indexes(0, 0)).collect()
     }
 
-    /// Starts from its snapshot after every piece.
+    /// Replicates from `primary`, reloading from a snapshot after every piece.
     fn copy(&mut self, primary: &Site) -> Result<(), String> {
         let before = self.rows();
         for piece in primary.0.acl_changes(self.0.acl().replicated().map(|(at, _)| at))?.into_commands() {

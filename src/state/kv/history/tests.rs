@@ -86,7 +86,7 @@ fn entries(state: &State) -> Entries {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
-    /// Against the states themselves, all of them kept.
+    /// Compared with a copy of the state at every index.
     #[test]
     fn any_index_of_the_window_is_answered_as_it_was_and_changes_lead_from_one_to_the_next(
         commands in proptest::collection::vec(a_command(), 1..60),
@@ -107,7 +107,7 @@ proptest! {
         for key in ["", "a", "b", "ab"].map(Key::from) {
             prop_assert_eq!(history.entry_at(&key, at as u64, state.kv().get(&key)), past[at].get(&key).cloned());
         }
-        // Played forward, a few at a time, the changes lead from then to now.
+        // Replaying the changes in small batches leads from the old state to the current one.
         let (mut replayed, mut after, mut all) = (then, at as u64, false);
         while !all {
             let (changes, rest) = history.after(&prefix, after, 2);

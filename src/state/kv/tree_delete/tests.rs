@@ -34,7 +34,7 @@ impl Store {
         (0..keys).for_each(|n| drop(self.apply(Command::Kv(put(&format!("app/{n}"))))));
     }
 
-    /// Reaps for as long as it is due; how many commands that took.
+    /// Reaps while it is due, and returns the number of commands needed.
     fn reap(&mut self) -> usize {
         let before = self.index;
         while self.state.reaping_is_due(Timestamp::default()) {
@@ -105,7 +105,7 @@ fn a_write() -> impl Strategy<Value = KvCommand> {
     })
 }
 
-/// `None` stands for the end of all timers of keys.
+/// `None` means that all key timers expire.
 fn a_step() -> impl Strategy<Value = Option<Command>> {
     let create = |n: u128| {
         let behavior = if n == 0 { Behavior::Release } else { Behavior::Delete };
