@@ -1,7 +1,7 @@
-//! Keeps the answer to a [`NodeScan`] current by looking only at the nodes that changed.
+//! Incrementally maintains the result of a [`NodeScan`] by revisiting only the nodes that changed.
 //!
-//! Example: somebody watches `catalog/services?node-meta=rack:7` among 100,000 instances. When one is registered, the
-//! instances of its node are filtered again. What all other nodes gave is remembered.
+//! Example: a client watches `catalog/services?node-meta=rack:7` among 100,000 instances. A registration refilters only
+//! the instances of its node; the other nodes' contributions are cached.
 
 use super::filter::filter_rows;
 use crate::acl::{Resource, Rights};
@@ -14,35 +14,36 @@ use imbl::{OrdMap, OrdSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How many nodes with hidden rows are remembered. One is proof enough, and a token may see only one node of 20,000.
+/// Limit on tracked nodes with hidden rows. One suffices to flag the result, and a token may see only one node of
+/// 20,000.
 const MAX_HIDING: usize = 64;
 
-/// The answer to one query for one reader, and what each node gave to it. Cloning is cheap.
+/// One reader's result for one query, with each node's contribution. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct AnswerByNode {
-    /// The state that it shows, and the rows for that. `None` before the first answer.
+    /// The state that the result reflects, and its rows. `None` before the first update.
     shown: Option<(ChangeCursor, SharedRows)>,
-    /// Only of nodes that give something.
+    /// Contributions by node; empty ones are omitted.
     parts: OrdMap<Arc<str>, Arc<Rows>>,
-    /// How many of these have each name (without a tag), and each name with each tag.
+    /// Reference counts of each service name (no tag) and of each name and tag pair.
     names: OrdMap<(Arc<str>, Option<Arc<str>>), isize>,
     /// Nodes with rows that the reader may not see.
     hiding: OrdSet<Arc<str>>,
-    /// Whether other nodes may have such rows, too.
+    /// Whether untracked nodes may have hidden rows too.
     more_may_hide: bool,
     rows_in_parts: usize,
 }
 
 impl AnswerByNode {
-    /// About how many rows an update to `state` goes through. Counting stops at `most`.
+    /// Estimates the rows that an update to `state` visits. Counting stops at `most`.
     pub fn rows_to_visit(&self, scan: NodeScan<'_>, state: &State, most: usize) -> usize {
         let Some(nodes) = self.changed_nodes(&scan.cursor(state)) else { return most };
         let on_node = |node| state.services().on(node).map(drop).chain(state.checks().on(node).map(drop));
         nodes.iter().flat_map(|node| on_node(node)).take(most).count() + self.shown.as_ref().map_or(0, |(_, rows)| rows.count())
     }
 
-    /// What [`answer_for`](super::answer_for) gives, and how many rows were visited. `scan` and `rights` must be the
-    /// same each time.
+    /// Returns the same result as [`answer_for`](super::answer_for), and the number of rows visited. `scan` and
+    /// `rights` must not change between calls.
     pub fn update(&mut self, scan: NodeScan<'_>, state: &State, rights: &Rights) -> (Answer, usize) {
         let cursor = scan.cursor(state);
         let changed = self.changed_nodes(&cursor);
@@ -73,7 +74,7 @@ impl AnswerByNode {
             (visited, rows) = (visited + seen, rows.filter(|_| !rows_differ));
         }
         if self.hiding.is_empty() && self.more_may_hide {
-            // `shown` is taken, so this looks at all nodes.
+            // `shown` is now `None`, so this scans all nodes.
             return self.update(scan, state, rights);
         }
         let rows = rows.unwrap_or_else(|| self.joined(scan.shape()).into());
@@ -81,7 +82,7 @@ impl AnswerByNode {
         (Answer { marks: scan.marks(state).at_least(rights.changed_at()), rows, filtered: !self.hiding.is_empty() }, visited)
     }
 
-    /// The memory that it takes.
+    /// Memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.parts.len() * (size_of::<Rows>() + ROW_BYTES) + (self.rows_in_parts + self.names.len() + self.hiding.len()) * ROW_BYTES
     }
@@ -99,7 +100,7 @@ impl AnswerByNode {
         }
     }
 
-    /// Whether the rows of the answer may be others now.
+    /// Replaces a node's contribution. Returns whether the result's rows may have changed.
     fn replace(&mut self, node: Arc<str>, part: Rows) -> bool {
         let (old, new) = (self.parts.get(&node).cloned(), (part.count() > 0).then(|| Arc::new(part)));
         if old == new {
@@ -107,7 +108,7 @@ impl AnswerByNode {
         }
         let [old_rows, rows] = [&old, &new].map(|part| part.as_ref().map_or(0, |part| part.count()));
         self.rows_in_parts = self.rows_in_parts + rows - old_rows;
-        // The new ones first, so that a name which stays never seems to go.
+        // Count the new rows first, so that a name that stays never drops to zero.
         let rows_differ = [(&new, 1), (&old, -1)].map(|(part, step)| part.as_ref().is_some_and(|part| self.count_names(part, step)));
         match new {
             Some(part) => self.parts.insert(node, part),
@@ -116,7 +117,7 @@ impl AnswerByNode {
         rows_differ.contains(&true)
     }
 
-    /// Whether a name or tag came or went; `true` for rows of other kinds.
+    /// Adjusts the counts. Returns whether a name or tag appeared or disappeared; `true` for other kinds of rows.
     fn count_names(&mut self, rows: &Rows, step: isize) -> bool {
         let Rows::ServiceNames(names) = rows else { return true };
         let before = self.names.len();

@@ -1,4 +1,4 @@
-//! What changes of the catalog need: the right on what is written, and on what it replaces.
+//! ACL checks for catalog writes, which need permission on both the new row and the row that it replaces.
 
 use crate::acl::{Denial, Resource, Rights};
 use crate::model::{NodeName, ServiceSpec};
@@ -6,11 +6,12 @@ use crate::state::checks::CheckSpec;
 use crate::state::nodes::{NodeSpec, fold};
 use crate::state::{CatalogCommand, CatalogOp, NodeUpdate, State, WriteOrder};
 
-/// Judges one command, or the operations of one transaction in their order.
+/// Authorizes one command, or the operations of one transaction in order.
 pub(super) struct CatalogAccess<'a> {
     state: &'a State,
     rights: &'a Rights,
-    /// The instances that were allowed so far, by node and ID. They may get checks although the state lacks them.
+    /// Instances authorized so far, by node and ID. Later operations may add checks to them before they are in the
+    /// state.
     written: Vec<(&'a NodeName, &'a str)>,
 }
 
@@ -37,7 +38,7 @@ impl<'a> CatalogAccess<'a> {
         }
     }
 
-    /// An ordered write also supersedes older ones of its agent, so it must be about that agent's node.
+    /// An ordered write supersedes older ones of its agent, so it must target that agent's node.
     pub fn ordered(&mut self, order: &WriteOrder, command: &'a CatalogCommand) -> Result<(), Denial> {
         let (CatalogCommand::Register { node: NodeSpec { name: node, .. }, .. }
         | CatalogCommand::DeregisterNode { node, .. }
@@ -62,7 +63,7 @@ impl<'a> CatalogAccess<'a> {
         }
     }
 
-    /// Rules tell `db` from `DB`, the catalog does not: the stored name counts.
+    /// ACL rules are case-sensitive and the catalog is not, so the stored name is checked.
     fn node(&self, name: &str) -> Result<(), Denial> {
         self.rights.require(Resource::Node.write(), self.state.nodes().get(name).map_or(name, |row| row.spec.name.as_str()))
     }
@@ -85,12 +86,12 @@ impl<'a> CatalogAccess<'a> {
         [check.service_id.as_str()].into_iter().chain(self.owner_of(node, &check.id)).try_for_each(|owner| self.owner(node, owner))
     }
 
-    /// Whoever may write a node may remove all that is on it.
+    /// Write access to a node allows removing anything on it.
     fn remove(&self, node: &NodeName, owner: &str) -> Result<(), Denial> {
         self.node(node.as_str()).or_else(|_| self.owner(node, owner))
     }
 
-    /// The right to write the instance `service_id`; that on the node if the ID is empty or unknown.
+    /// Requires write access to the instance `service_id`, or to the node if the ID is empty or unknown.
     fn owner(&self, node: &NodeName, service_id: &str) -> Result<(), Denial> {
         match self.name_of(node, service_id) {
             _ if service_id.is_empty() => self.node(node.as_str()),

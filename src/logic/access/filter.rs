@@ -1,4 +1,4 @@
-//! Which rows a token sees. All others are taken out of its answers.
+//! ACL filtering: removes the rows that a token may not read.
 
 use crate::acl::{Resource, Rights};
 use crate::logic::query::{Instance, Rows, VisibleRows, WholeNode};
@@ -12,7 +12,7 @@ use crate::state::txn::TxnRow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// Takes out the rows and secrets that `rights` may not see; whether a row was taken out.
+/// Removes the rows and secrets that `rights` may not see. Returns whether a row was removed.
 pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
     let sees = Visibility::of(rights);
     let manages = || rights.allows(Resource::Acl.write(), "");
@@ -57,15 +57,15 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
             }
             false
         }
-        // These are allowed or refused as a whole.
+        // These are allowed or denied as a whole.
         Rows::Absent | Rows::Autopilot(_) | Rows::OutsideWindow(_) | Rows::Executed(Err(_)) | Rows::Explained(_) | Rows::Grant(_) => false,
     }
 }
 
-/// The same for the rows of a transaction.
+/// Like `filter_rows`, for a transaction's result.
 pub fn filter_txn(reply: &mut TxnReply, rights: &Rights) -> bool {
     let (TxnReply::Done(rows), sees) = (reply, Visibility::of(rights)) else { return false };
-    // Whoever may write a service gets its row back without a right on the node. Reads of it were replaced before.
+    // A service write returns its row without node permission. Reads of it were already replaced.
     keep(rows, |row| match row {
         TxnRow::Entry(entry) => sees.key(&entry.key),
         TxnRow::Node(node) => sees.node(node),
@@ -75,19 +75,19 @@ pub fn filter_txn(reply: &mut TxnReply, rights: &Rights) -> bool {
     })
 }
 
-/// Keeps the visible rows; whether there were others.
+/// Keeps the visible rows. Returns whether any were removed.
 fn keep<T>(rows: &mut Vec<T>, is_visible: impl FnMut(&T) -> bool) -> bool {
     let before = rows.len();
     rows.retain(is_visible);
     rows.len() < before
 }
 
-/// Which rows a token sees. Most tokens see all nodes, and then no row's node is looked at.
+/// Per-row visibility for a token. Most tokens can read all nodes, in which case the node check is skipped.
 pub(super) struct Visibility<'a> {
     rights: &'a Rights,
     all_nodes: bool,
     all_services: bool,
-    /// The service that was judged last: the rows of a long list are mostly of one.
+    /// Caches the last service checked: the rows of a long list mostly belong to one.
     last_service: RefCell<(String, Option<bool>)>,
 }
 

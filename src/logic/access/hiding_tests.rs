@@ -96,7 +96,7 @@ fn without_hidden(state: &State, rights: &Rights) -> State {
     bare
 }
 
-/// What becomes of an answer's status and body, by each way that a server has to make it.
+/// The status and body of a result, from each code path that can produce it.
 fn seen(query: &Query, state: &State, rights: &Rights) -> Result<(Rows, Option<Rows>), String> {
     let rows = answer_for(query, state, rights, &Unprotected).map_err(|denial| denial.to_string())?.rows.into_rows();
     let by_node = query.node_scan(state, true).map(|scan| AnswerByNode::default().update(scan, state, rights).0.rows.into_rows());

@@ -1,4 +1,4 @@
-//! What an agent's own registrations need. A check is protected like what it belongs to: its service, or the node.
+//! ACL checks for the agent's local registrations. A check needs the permission of its service, or of the node.
 
 use crate::acl::{Denial, Resource, Rights};
 use crate::gossip::Scope;
@@ -11,8 +11,8 @@ use crate::state::checks::SERF_HEALTH;
 /// Bounds the work for a very long ID.
 const MAX_NAME_IN_ID: usize = 256;
 
-/// Refuses `change` unless `rights` allow what it writes and what it replaces. To remove or update what is not there
-/// needs no permission: it changes nothing.
+/// Denies `change` unless `rights` cover what it writes and what it replaces. Removing or updating a missing entry
+/// needs no permission, since it changes nothing.
 pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, rights: &Rights) -> Result<(), Denial> {
     let owner = |service_id: &str| {
         let (resource, name) = protector(view, node, service_id);
@@ -20,16 +20,16 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
     };
     let known_service = |id: &str| if view.services.contains_key(id) { owner(id) } else { Ok(()) };
     let known_check = |id: &str| view.checks.get(id).map_or(Ok(()), |check| owner(&check.definition.service_id));
-    // Whoever has such an ID decides whether the node, or another service, can be taken out of use.
+    // These IDs control the maintenance mode of the node or of another service.
     let reserved_id = |id: &str| match id.strip_prefix(SERVICE_MAINTENANCE) {
         Some(service) => owner(service),
         None if id == NODE_MAINTENANCE || id == SERF_HEALTH => owner(""),
         None => Ok(()),
     };
-    // An alias check tells how its target stands, and what the target's checks say.
+    // An alias check reveals its target's status and check output.
     let alias = |check: &CheckDefinition| match alias_target(&check.probe, node) {
         Some(AliasTarget::Here { service }) if service.is_empty() => rights.require(Resource::Node.read(), node.as_str()),
-        // One that is registered later is judged then.
+        // A target that is registered later is authorized then.
         Some(AliasTarget::Here { service }) => view.services.get(&service).map_or(Ok(()), |target| {
             let denial = || Denial::Forbidden(format!("an alias check needs 'service:read' on its target {}", quote(&service)));
             rights.require(Resource::Service.read(), &target.spec.name).map_err(|_| denial())
@@ -38,7 +38,7 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
         Some(AliasTarget::Elsewhere { .. }) | None => Ok(()),
     };
     match change {
-        // Its checks replace none of another service: they get other IDs.
+        // Its checks cannot replace another service's: they get different IDs.
         LocalChange::RegisterService { definition, .. } => {
             rights.require(Resource::Service.write(), &definition.spec.name)?;
             definition.checks.iter().try_for_each(|check| reserved_id(&check.id))?;
@@ -59,8 +59,8 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
     }
 }
 
-/// Keeps a question from telling where a hidden service runs. Agents match its expression against all their services,
-/// so a token that may not read all must name one, and that one alone is matched.
+/// Prevents a gossip query from revealing where a hidden service runs. Agents match the expression against all their
+/// services, so a token that cannot read all of them must name one, and only that one is matched.
 pub fn authorize_scope(scope: &mut Scope, rights: &Rights) -> Result<(), Denial> {
     if scope.service.is_empty() || rights.reads_all(Resource::Service) {
         return Ok(());
@@ -75,7 +75,7 @@ pub fn authorize_scope(scope: &mut Scope, rights: &Rights) -> Result<(), Denial>
     Ok(())
 }
 
-/// The error of a change that is about a service or check which `view` does not have.
+/// The error for a change that targets a service or check missing from `view`.
 pub fn unknown_target(change: &LocalChange, view: &LocalView) -> Option<LocalError> {
     match change {
         LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => {
@@ -88,8 +88,8 @@ pub fn unknown_target(change: &LocalChange, view: &LocalView) -> Option<LocalErr
     }
 }
 
-/// The instance `id`, if `rights` may see it. A hidden one is answered like a missing one: as unknown if the ID begins
-/// with the name of a service that may be read, as `web-1` does with `web`, and with a denial otherwise.
+/// The instance `id`, if `rights` may see it. Hidden and missing instances are indistinguishable: both are unknown if
+/// the ID starts with a readable service's name (`web-1` for `web`), and denied otherwise.
 pub fn local_service<'a>(view: &'a LocalView, id: &str, rights: &Rights) -> Result<Option<&'a LocalService>, Denial> {
     let reads = |name: &[u8]| rights.allows(Resource::Service.read(), name);
     match view.services.get(id).filter(|service| reads(service.spec.name.as_bytes())) {

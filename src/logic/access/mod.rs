@@ -1,6 +1,6 @@
-//! Which permissions each query, command and registration needs, and which rows a token sees.
+//! ACL enforcement: the permissions that each query, command and registration needs, and the rows that a token sees.
 //!
-//! The matches here name every variant, so a new query or command does not compile until it says what it needs.
+//! The matches here are exhaustive, so a new query or command does not compile until it declares its permissions.
 
 mod by_node;
 mod catalog;

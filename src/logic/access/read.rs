@@ -1,4 +1,4 @@
-//! A query answered for a token: refused, or answered with the rows that the token may see.
+//! Executes a query for a token: denies it, or returns the rows that the token may see.
 
 use super::filter::{Visibility, filter_rows};
 use super::txn_reads::hide_txn_reads;
@@ -11,9 +11,9 @@ use crate::state::queries::{PreparedQuery, QuerySpec, Resolved};
 use crate::state::{IndexMarks, State, TxnReply};
 use std::sync::Arc;
 
-/// What a server knows about access beside the state.
+/// What a server needs for ACL enforcement besides the state.
 pub trait AccessContext {
-    /// What the holder of `secret` may do now.
+    /// Resolves `secret` to its current permissions.
     fn rights_of(&self, state: &State, secret: &Secret) -> Result<Rights, Denial>;
 
     /// Whether listing keys needs `key:list` on the prefix.
@@ -34,14 +34,14 @@ impl AccessContext for Unprotected {
     }
 }
 
-/// Answers `query` as far as `rights` allow.
+/// Executes `query`, restricted to `rights`.
 pub fn answer_for(query: &Query, state: &State, rights: &Rights, context: &dyn AccessContext) -> Result<Answer, Denial> {
     if rights.is_unrestricted() {
         return Ok(query.answer(state));
     }
     let mut answer = RestrictedRead { state, rights, context }.answer(query)?;
     answer.marks = answer.marks.at_least(state.restored_at());
-    // Somebody without a token does not even learn that there is more.
+    // Anonymous callers are not told that results were filtered.
     answer.filtered &= !rights.is_anonymous();
     Ok(answer)
 }
@@ -62,7 +62,7 @@ impl RestrictedRead<'_> {
                 rights.require(Resource::Key.read(), &**key)?;
                 query.answer(state)
             }
-            // The index of a list of keys counts the visible ones alone, so that hidden changes wake nobody.
+            // The index of a key list covers only visible keys, so hidden changes do not wake blocking queries.
             Query::KvList { prefix } => self.may_list(prefix).map(|()| self.dated(kv::list(state.kv(), prefix, sees_key)))?,
             Query::KvKeys { prefix, separator } => {
                 self.may_list(prefix).map(|()| self.dated(kv::keys(state.kv(), prefix, separator, sees_key)))?
@@ -91,7 +91,7 @@ impl RestrictedRead<'_> {
             Query::AutopilotConfiguration => rights.require(Resource::Operator.read(), "").map(|()| query.answer(state))?,
             Query::PreparedQueries { id: Some(_) } | Query::ExplainPrepared { .. } => self.definition(query)?,
             Query::PreparedBelow { .. } => {
-                // Anybody may execute a query, so DNS may know that there is one. What it says stays hidden.
+                // Any token may execute a prepared query, so DNS may learn that it exists. Its definition stays hidden.
                 let mut answer = query.answer(state);
                 if let Rows::PreparedQueries(found) = &mut *answer.rows {
                     found.fill(Arc::new(PreparedQuery::default()));
@@ -133,8 +133,8 @@ impl RestrictedRead<'_> {
         answer
     }
 
-    /// Whether there are hidden rows that never got into the answer. It must not depend on `filter=`, or they could be
-    /// read by guessing, one expression after the other.
+    /// Whether ACLs hid rows from the result. It must not depend on `filter=`, or hidden rows could be read by guessing
+    /// expressions.
     fn hides_rows(&self, query: &Query) -> bool {
         let RestrictedRead { state, rights, .. } = *self;
         let has_hidden = |query: &Query| filter_rows(&mut query.answer(state).rows, rights);
@@ -147,7 +147,7 @@ impl RestrictedRead<'_> {
             }
             Query::CatalogNode { node, .. } => has_hidden(&Query::CatalogNode { node: node.clone(), choice: RowFilter::default() }),
             Query::HealthHistory { .. } | Query::Coordinates { .. } => has_hidden(query),
-            // Anybody may have written the query, so its conditions are guesses, too.
+            // Any client may have written the query, so its conditions could be guesses too.
             Query::ExecutePrepared { name, execution } => {
                 let explained = Query::ExplainPrepared { name: name.clone(), segment: execution.segment.clone() }.answer(state);
                 let Rows::Explained(Ok(found)) = &*explained.rows else { return false };
@@ -157,7 +157,7 @@ impl RestrictedRead<'_> {
         }
     }
 
-    /// A list also changes when the token's rights do.
+    /// Raises the result's index, since a list also changes when the token's permissions do.
     fn dated(&self, answer: Answer) -> Answer {
         Answer { marks: answer.marks.at_least(self.rights.changed_at()), ..answer }
     }
@@ -173,7 +173,7 @@ impl RestrictedRead<'_> {
         answer
     }
 
-    /// One prepared query as it is stored. To know the ID of one without a name is enough.
+    /// Reads a prepared query's definition. For an unnamed query, knowing its ID is enough.
     fn definition(&self, query: &Query) -> Result<Answer, Denial> {
         let mut answer = query.answer(self.state);
         let spec: Option<&mut QuerySpec> = match &mut *answer.rows {
@@ -190,7 +190,7 @@ impl RestrictedRead<'_> {
         Ok(answer)
     }
 
-    /// A query with a token of its own finds what that token sees. The limit counts visible instances.
+    /// Executes a prepared query, with its own token if it has one. The limit counts visible instances.
     fn executed(&self, name: &str, execution: &Execution) -> Result<Answer, Denial> {
         let stored = match self.state.queries().resolve(name) {
             Resolved::Query(query) => Secret::given(&query.spec.token),

@@ -1,4 +1,4 @@
-//! From a secret to its rights, on a server.
+//! Token resolution on a server.
 
 use crate::acl::{Denial, Rights};
 use crate::config::DefaultPolicy;
@@ -7,25 +7,25 @@ use crate::state::State;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Tokens whose rights are kept compiled. Unknown secrets take no room.
+/// Maximum cached tokens. Unknown secrets are not cached.
 const MAX_TOKENS: usize = 16_384;
 
-/// The compiled rights of the tokens in use. It never answers other than the state that it is shown.
+/// Cache of compiled permissions. Results are always consistent with the state passed in.
 #[derive(Debug)]
 pub struct RightsCache {
     datacenter: Datacenter,
     default: DefaultPolicy,
-    /// Each with the last change of the ACL tables in the state that it was checked against.
+    /// Each entry has the ACL index at which it was last validated.
     known: BTreeMap<SecretDigest, (Index, Rights)>,
 }
 
 impl RightsCache {
-    /// An empty one.
+    /// An empty cache.
     pub fn new(datacenter: Datacenter, default: DefaultPolicy) -> RightsCache {
         RightsCache { datacenter, default, known: BTreeMap::new() }
     }
 
-    /// What the holder of `secret` may do in `state`, whatever the time.
+    /// The permissions of `secret` in `state`, ignoring the current time.
     pub fn resolve(&mut self, state: &State, secret: &Secret) -> Result<Rights, Denial> {
         let (version, digest) = (state.acl().index().max(state.restored_at()), secret.digest());
         if let Some((_, rights)) = self.known.get(digest).filter(|(checked, _)| *checked == version) {
@@ -33,10 +33,10 @@ impl RightsCache {
         }
         let before = self.known.remove(digest).map(|(_, rights)| rights);
         let grant = Arc::new(state.acl().resolve(secret, &self.datacenter)?);
-        // Most changes are about other tokens, and to compare is far cheaper than to compile.
+        // Most changes concern other tokens, and comparing is far cheaper than compiling.
         let rights = before.filter(|rights| rights.grant() == Some(&grant)).unwrap_or_else(|| Rights::of(grant, self.default));
         if self.known.len() >= MAX_TOKENS {
-            // Digests are spread evenly, so the neighbour is as good as one drawn by chance.
+            // Digests are uniformly distributed, so evicting the neighbour is random eviction.
             let neighbour = self.known.range(*digest..).chain(&self.known).next().map(|(digest, _)| *digest);
             self.known.remove(&neighbour.expect("the table is full"));
         }

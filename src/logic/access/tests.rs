@@ -165,7 +165,7 @@ fn the_down_policy_decides_once_the_ttl_is_over() {
     }
 }
 
-/// Somebody who follows one query from state to state.
+/// A client that watches one query across states.
 #[derive(Default)]
 struct ListFollower {
     list: Option<Arc<ServiceList>>,
@@ -174,7 +174,7 @@ struct ListFollower {
 }
 
 impl ListFollower {
-    /// Compares its answer with one that is made anew. Tells how many rows it copied and judged.
+    /// Compares the incremental result with a fresh one. Returns the number of rows copied and checked.
     fn follow(&mut self, query: &Query, state: &State, rights: &Rights) -> usize {
         if let Some(scan) = query.node_scan(state, true) {
             let (answer, visited) = self.by_node.update(scan, state, rights);

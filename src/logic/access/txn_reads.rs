@@ -1,4 +1,5 @@
-//! Reads in a transaction. One of a missing row fails the transaction, so it could tell that a hidden row exists.
+//! ACL handling for reads in a transaction. A read of a missing row fails the transaction, which could reveal that a
+//! hidden row exists.
 
 use super::filter::Visibility;
 use crate::acl::{Resource, Rights};
@@ -7,10 +8,10 @@ use crate::model::Key;
 use crate::state::nodes::fold;
 use crate::state::{State, TxnRead, TxnReply, txn};
 
-/// Replaces the reads whose outcome would depend on hidden rows. Says whether one was of a name that may not be read.
+/// Replaces the reads whose outcome would depend on hidden rows. Returns whether any named something unreadable.
 ///
-/// Such a read only lacks its row, whether there is one or not. Where the request does not tell the name that rules go
-/// by, as with the ID of an instance, a hidden row counts as missing.
+/// Such a read yields no row, whether or not one exists. If the request lacks the name that rules apply to, as with an
+/// instance ID, a hidden row is treated as missing.
 pub fn hide_txn_reads<'a>(reads: impl IntoIterator<Item = &'a mut TxnRead>, state: &State, rights: &Rights) -> bool {
     let (visible, mut has_denied) = (Visibility::of(rights), false);
     for read in reads {

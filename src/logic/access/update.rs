@@ -1,11 +1,11 @@
-//! Answers a query about a large service from the list of all its instances, looking only at what is new there.
+//! Answers a query about a large service from its full instance list, checking only the rows that changed.
 
 use super::filter::Visibility;
 use crate::acl::Rights;
 use crate::logic::query::{Answer, RowFilter, RowVerdict, Rows, Selection, ServiceList};
 
-/// What [`answer_for`](super::answer_for) gives in the state of `list`, and the selection to start from next time.
-/// `before` must have been made with the same `choice` and `rights`.
+/// Returns the same result as [`answer_for`](super::answer_for) for the state of `list`, and the selection for the next
+/// call. `before` must come from the same `choice` and `rights`.
 pub fn answer_from(list: &ServiceList, choice: &RowFilter, rights: &Rights, before: &Selection) -> (Answer, Selection) {
     let (chooser, sees) = (choice.ready(list.subject.shape()), Visibility::of(rights));
     let selection = before.of_version(&list.instances, |instance| match sees.instance(instance) {

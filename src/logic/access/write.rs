@@ -1,4 +1,4 @@
-//! What each command needs. The leader asks before it proposes.
+//! ACL checks for commands, run by the leader before it proposes them.
 
 use super::catalog::CatalogAccess;
 use crate::acl::{Denial, Resource, Rights};
@@ -9,23 +9,23 @@ use crate::state::timers::Timer;
 use crate::state::txn::TxnError;
 use crate::state::{Command, KvCommand, QueryCommand, SessionCommand, State, TxnOp, TxnRead};
 
-/// Why a command is not proposed.
+/// Why a command was denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteDenial {
-    /// It is not allowed.
+    /// The whole command is denied.
     Whole(Denial),
-    /// These operations of a transaction are not allowed.
+    /// These operations of a transaction are denied.
     Operations(Vec<TxnError>),
 }
 
-/// Refuses `command` unless `rights` allow all that it would change in `state`.
+/// Denies `command` unless `rights` allow all that it would change in `state`.
 pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Result<(), WriteDenial> {
     let mut catalog = CatalogAccess::new(state, rights);
     let allowed = match command {
         Command::Kv(command) => key(command, rights),
         Command::Fenced { token, then } => key(then, rights).and_then(|()| rights.require(Resource::Key.read(), &*token.key)),
         Command::Sequence { fence, write: KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } | KvCommand::Lock { key, .. } } => {
-            // Its name is not known yet.
+            // The new key's name is not known yet.
             rights.require_tree(key).and_then(|()| fence.iter().try_for_each(|lock| rights.require(Resource::Key.read(), &*lock.key)))
         }
         Command::Sequence { .. } => servers_only(rights),
@@ -55,7 +55,7 @@ pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Res
             let old = state.queries().get(id).map(|old| &old.spec);
             new.into_iter().chain(old).try_for_each(|spec| prepared_query(spec, state, rights))
         }
-        // The state allows it once.
+        // The state machine allows it only once.
         Command::Acl(AclCommand::Bootstrap { .. }) => Ok(()),
         Command::Acl(
             AclCommand::CreateToken { .. }
@@ -78,7 +78,7 @@ pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Res
     allowed.map_err(WriteDenial::Whole)
 }
 
-/// Refuses to renew what `rights` may not write.
+/// Denies renewing a session or key that `rights` may not write.
 pub fn authorize_renewal(timer: &Timer, state: &State, rights: &Rights) -> Result<(), Denial> {
     match timer {
         Timer::Session(id) => session(*id, state, rights),
@@ -87,7 +87,7 @@ pub fn authorize_renewal(timer: &Timer, state: &State, rights: &Rights) -> Resul
     }
 }
 
-/// Conditions are refused. Reads are carried out, and their rows are filtered afterwards.
+/// Assertions need permission up front. Plain reads are executed and their rows filtered afterwards.
 pub(super) fn authorize_txn_read(read: &TxnRead, rights: &Rights) -> Result<(), Denial> {
     match read {
         TxnRead::CheckIndex { key, .. } | TxnRead::CheckSession { key, .. } => rights.require(Resource::Key.read(), &**key),
@@ -103,7 +103,7 @@ pub(super) fn authorize_txn_read(read: &TxnRead, rights: &Rights) -> Result<(), 
     }
 }
 
-/// The operations that are refused; `None` if all are allowed.
+/// The operations that are denied; `None` if all are allowed.
 pub(super) fn txn_errors<'a, T>(ops: &'a [T], mut authorize: impl FnMut(&'a T) -> Result<(), Denial>) -> Option<Vec<TxnError>> {
     let errors: Vec<TxnError> =
         (0..).zip(ops).filter_map(|(op, one)| Some(TxnError { op, what: authorize(one).err()?.to_string() })).collect();
@@ -122,12 +122,12 @@ fn key(command: &KvCommand, rights: &Rights) -> Result<(), Denial> {
     }
 }
 
-/// A session that is not there needs no permission: nothing happens to it.
+/// A missing session needs no permission, since nothing changes.
 fn session(id: SessionId, state: &State, rights: &Rights) -> Result<(), Denial> {
     state.sessions().get(id).map_or(Ok(()), |session| rights.require(Resource::Session.write(), session.spec.node.as_str()))
 }
 
-/// A query without a name belongs to its session, so it needs what the session needs.
+/// An unnamed query belongs to its session and needs the session's permission.
 fn prepared_query(spec: &QuerySpec, state: &State, rights: &Rights) -> Result<(), Denial> {
     match SessionId::parse(&spec.session).ok().filter(|id| !spec.is_named() && state.sessions().get(*id).is_some()) {
         Some(id) => session(id, state, rights),

@@ -1,4 +1,4 @@
-//! What the catalog is believed to hold of the node.
+//! The agent's belief about what the catalog holds for its node.
 
 use crate::model::{Instant, ServiceSpec};
 use crate::state::checks::CheckSpec;
@@ -6,24 +6,24 @@ use crate::state::nodes::NodeSpec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What is believed of one row.
+/// The believed state of one row.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) enum Belief<T> {
-    /// Nothing: it was never read, or nobody knows what came of the last write.
+    /// Never read, or the outcome of the last write is unknown.
     #[default]
     Unknown,
-    /// It is not there.
+    /// The row does not exist.
     Absent,
-    /// It is there.
+    /// The row exists.
     Is {
         row: T,
-        /// When that was last found, or written.
+        /// When it was last read or written.
         since: Instant,
     },
 }
 
 impl<T: PartialEq> Belief<T> {
-    /// Whether it is known to hold exactly this.
+    /// Whether the catalog is known to hold exactly `wanted`.
     pub fn is(&self, wanted: &T) -> bool {
         matches!(self, Belief::Is { row, .. } if row == wanted)
     }
@@ -36,17 +36,17 @@ impl<T: PartialEq> Belief<T> {
     }
 }
 
-/// Whether the catalog was read at all.
+/// Whether the catalog has been read yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum CatalogRead {
-    /// Not yet: of what is not listed nothing is known.
+    /// Unlisted rows are unknown.
     #[default]
     Never,
-    /// It was: what is not listed is not there.
+    /// Unlisted rows are absent.
     Once,
 }
 
-/// What is believed of all rows.
+/// The believed state of all rows.
 #[derive(Debug, Default)]
 pub(super) struct Beliefs {
     pub read: CatalogRead,
@@ -57,8 +57,8 @@ pub(super) struct Beliefs {
 
 impl Beliefs {
     pub fn service(&self, id: &str) -> &Belief<ServiceSpec> {
-        // The difference matters for a service whose tags the catalog decides. An absent one is written with the tags
-        // registered here; of an unknown one they may be there already, and a write would replace them.
+        // This matters with `enable_tag_override`: an absent service is written with its local tags, but writing an
+        // unknown one could overwrite the catalog's.
         self.services.get(id).unwrap_or(match self.read {
             CatalogRead::Never => &Belief::Unknown,
             CatalogRead::Once => &Belief::Absent,

@@ -1,4 +1,4 @@
-//! Everything the catalog has of the node, compared with what is registered here.
+//! Full sync: compares the node's catalog rows with the local registrations.
 
 use super::CONSUL_SERVICE;
 use super::belief::{Belief, Beliefs, CatalogRead};
@@ -12,19 +12,19 @@ use crate::state::nodes::Node;
 use std::sync::Arc;
 
 impl AntiEntropy {
-    /// From now on this is what the catalog is believed to hold, and what differs is due.
+    /// Adopts `found` as the catalog's state and marks every difference as due.
     pub(super) fn compare(&mut self, now: Instant, found: Option<WholeNode>) {
         self.due = DueWrites::default();
         self.held = DueWrites::default();
         if found.as_ref().is_some_and(|found| self.is_of_another(&found.node)) {
-            // A node of that name with another identity: nothing there is ours to remove. Whether the name may be taken
-            // is for the catalog to say.
+            // The name belongs to a node with another ID, so its rows are not ours to remove. The catalog decides
+            // whether we may take the name.
             self.beliefs = Beliefs::default();
             self.due.node = true;
             return;
         }
         self.believe(now, found);
-        // Everything is judged anew, so both lists were emptied above: what still differs is found below.
+        // Both lists were cleared above; the remaining differences are recomputed below.
         self.due.node = !self.beliefs.node.is(&self.node);
         self.compare_services();
         self.compare_checks();
@@ -34,8 +34,7 @@ impl AntiEntropy {
         node.spec.id.is_some() && self.node.id.is_some() && node.spec.id != self.node.id
     }
 
-    /// Takes the rows for true, but for those that were written meanwhile: who knows whether they were read before or
-    /// after.
+    /// Adopts the fetched rows, except those written during the fetch, which may be stale.
     fn believe(&mut self, now: Instant, found: Option<WholeNode>) {
         let before = std::mem::take(&mut self.beliefs);
         let mut beliefs = Beliefs { read: CatalogRead::Once, node: Belief::Absent, ..Beliefs::default() };
@@ -76,7 +75,7 @@ impl AntiEntropy {
                 self.due.add_service(&id);
             }
         }
-        // In the catalog but not registered here: to be removed. The leader keeps the service `consul` itself.
+        // Remove what is in the catalog but not registered locally. The leader manages the `consul` service.
         let gone = |id: &&Arc<str>| !self.view.services.contains_key(*id) && ***id != *CONSUL_SERVICE;
         let gone: Vec<Arc<str>> = self.beliefs.services.keys().filter(gone).cloned().collect();
         gone.iter().for_each(|id| self.due.add_service(id));
@@ -93,7 +92,7 @@ impl AntiEntropy {
         }
         let gone = |(id, belief): &(&Arc<str>, &Belief<CheckSpec>)| {
             let known = self.view.checks.contains_key(*id) || ***id == *SERF_HEALTH;
-            // With its service it goes anyway.
+            // The check is removed together with its service.
             let goes =
                 belief.row().is_some_and(|row| self.due.services.contains_key(row.service_id.as_str()) && self.is_gone(&row.service_id));
             !known && !goes
@@ -107,7 +106,7 @@ impl AntiEntropy {
     }
 }
 
-/// The service a check belongs to, if it is not one of the node.
+/// The check's service; `None` for a node check.
 pub(super) fn service_of(id: &str) -> Option<Arc<str>> {
     (!id.is_empty()).then(|| id.into())
 }

@@ -1,4 +1,4 @@
-//! Checks whose output alone has changed, and until when the catalog need not know.
+//! Checks whose output-only changes are deferred, with their deadlines.
 
 use crate::model::Instant;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ pub(super) struct DeferredWrites {
 }
 
 impl DeferredWrites {
-    /// Puts a check off until `at`, unless it is put off already.
+    /// Defers a check until `at`, unless it is already deferred.
     pub fn add(&mut self, check: &Arc<str>, at: Instant) {
         // The first change sets the time. If each one moved it, a check with new output every second would never be
         // written.
@@ -31,7 +31,7 @@ impl DeferredWrites {
         }
     }
 
-    /// Takes out the first that is due.
+    /// Removes and returns the first check that is due.
     pub fn pop(&mut self, now: Instant) -> Option<Arc<str>> {
         let (_, check) = self.queue.first().filter(|(at, _)| *at <= now)?.clone();
         self.remove(&check);

@@ -1,15 +1,15 @@
-//! What the catalog may have wrong, and what has just been found to be refused or lost.
+//! The set of rows that may be out of sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What is to be written, if it differs from what the catalog is believed to hold.
+/// Rows to write if they differ from the believed catalog state.
 #[derive(Debug, Default)]
 pub(super) struct DueWrites {
     pub node: bool,
-    /// Services, with checks of theirs. A service that is only here for its checks may itself be as it should be.
+    /// Services with their due checks. A service listed only for its checks may itself be in sync.
     pub services: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-    /// Checks of the node, and checks that are gone.
+    /// Node checks and removed checks.
     pub checks: BTreeSet<Arc<str>>,
 }
 
@@ -20,8 +20,7 @@ impl DueWrites {
 
     /// Adds a check; `service` is its service, if it is registered and belongs to one.
     pub fn add_check(&mut self, id: &Arc<str>, service: Option<Arc<str>>) {
-        // A check goes with its service, so that one write brings both and no reader sees a new instance without its
-        // checks.
+        // One write carries a service and its checks, so that no reader sees a new instance without them.
         match service {
             Some(service) => {
                 self.services.entry(service).or_default().insert(id.clone());

@@ -1,4 +1,4 @@
-//! What the machine is told and what it decides.
+//! Inputs and outputs of the anti-entropy state machine.
 
 use crate::logic::local::{LocalView, TouchedRegistration};
 use crate::logic::query::WholeNode;
@@ -8,110 +8,110 @@ use crate::state::{CatalogCommand, WriteOrder};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One write. Grows; none has the number of another.
+/// Identifies a write. Strictly increasing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
-/// One fetch. Grows; none has the number of another.
+/// Identifies a fetch. Strictly increasing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FetchId(pub u64);
 
-/// What the machine is made of.
+/// Configuration of the anti-entropy state machine.
 #[derive(Debug, Clone)]
 pub struct SyncSetup {
-    /// The agent's identity.
+    /// The agent's node ID.
     pub id: NodeId,
-    /// How often it has been started with this identity, counted from 1: what orders its writes over restarts. Too low
-    /// a number (of a data directory that was restored) is put right by the first answer.
+    /// Restart counter, from 1, which orders writes across restarts. If it is too low (a restored data directory), the
+    /// first reply corrects it.
     pub life: u64,
     /// The agent's node as the catalog should have it.
     pub node: NodeSpec,
-    /// How long a change of a check's output alone may wait (`check_update_interval`); zero tells the catalog at once.
+    /// How long an output-only change may be deferred (`check_update_interval`). Zero writes it immediately.
     pub check_update_interval: Duration,
-    /// Seed of all the machine's chance.
+    /// Seed of the random number generator.
     pub seed: u64,
 }
 
-/// What can happen to the machine.
+/// An input to the state machine.
 #[derive(Debug, Clone)]
 pub enum SyncInput {
-    /// The agent's registrations are these now.
+    /// The local registrations changed.
     Local {
-        /// All of them.
+        /// The complete new set.
         view: LocalView,
-        /// What is new about them.
+        /// The registrations that changed.
         touched: Vec<TouchedRegistration>,
     },
-    /// The agent's node is to be so in the catalog now.
+    /// The desired node row changed.
     Node(NodeSpec),
-    /// What the catalog has of the node; `None` if it has no such node. One of an earlier fetch has no effect.
+    /// The result of a fetch. Ignored unless it is the current fetch.
     Fetched {
-        /// Which fetch found it.
+        /// The fetch that completed.
         fetch: FetchId,
-        /// What was found.
+        /// The node's rows; `None` if the catalog has no such node.
         found: Option<WholeNode>,
     },
     /// The catalog could not be read.
     FetchFailed(FetchId),
-    /// A write is over. One that is not under way has no effect.
+    /// A write completed. Ignored unless it is in flight.
     Written {
-        /// The write that is over.
+        /// The write that completed.
         write: WriteId,
-        /// What came of it.
+        /// Its result.
         outcome: WriteOutcome,
     },
-    /// So many members are alive in the pool.
+    /// The number of live members changed.
     Members(usize),
-    /// A server can be reached again, or there is a leader again.
+    /// A server is reachable again, or there is a leader again.
     ServerFound,
 }
 
-/// What came of a write.
+/// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// It has taken effect.
+    /// Applied.
     Done,
-    /// It was understood and not wanted; trying again at once is no use.
+    /// Rejected; an immediate retry is pointless.
     Refused(String),
-    /// Its token lacks a permission. That may change soon: operators start agents first and give them tokens then.
+    /// Denied by ACLs. That may change soon: operators often start agents before setting their tokens.
     Denied(String),
-    /// It was not done: no write of this life is taken any more ([`crate::state::Reply::Superseded`]). What was wanted
-    /// is written again.
+    /// Not applied: writes of this `life` are fenced off ([`crate::state::Reply::Superseded`]). The change is written
+    /// again.
     Superseded {
-        /// The life that is over.
+        /// The restart counter that is fenced off.
         life: u64,
     },
-    /// Nobody knows, or there was nobody to ask: it may have taken effect, or may yet.
+    /// No response, or no server: it may have been applied, or may still be.
     Unknown,
 }
 
-/// What the machine decides.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "nearly all outputs are writes, at most a handful at once")]
 pub enum SyncOutput {
-    /// Ask the catalog for everything it has of the node ([`crate::logic::query::Query::WholeNode`], not stale), and
-    /// report [`SyncInput::Fetched`] or [`SyncInput::FetchFailed`].
+    /// Read all of the node's rows ([`crate::logic::query::Query::WholeNode`], not stale), and report
+    /// [`SyncInput::Fetched`] or [`SyncInput::FetchFailed`].
     Fetch(FetchId),
-    /// Write this, and report [`SyncInput::Written`]. Never more than [`super::MAX_UNDER_WAY`] and a barrier at once,
-    /// and never two about the same thing.
+    /// Send a write, and report [`SyncInput::Written`]. At most [`super::MAX_UNDER_WAY`] and a barrier are in flight,
+    /// and never two for the same row.
     Write {
-        /// Which write.
+        /// Identifies the write.
         write: WriteId,
-        /// Its place among the agent's writes.
+        /// Position among the agent's writes.
         order: WriteOrder,
-        /// What is written.
+        /// The change to apply.
         command: CatalogCommand,
-        /// The token it uses; empty for the agent's.
+        /// The ACL token; if empty, the agent's.
         token: String,
     },
-    /// The catalog decides about a service's tags, and they are these ([`crate::logic::local::Local::take_tags`]).
+    /// Adopt the catalog's tags for a service with tag override ([`crate::logic::local::Local::take_tags`]).
     TakeTags {
-        /// Which service.
+        /// The service's ID.
         service: Arc<str>,
-        /// Its tags.
+        /// The catalog's tags.
         tags: Vec<String>,
     },
-    /// A write was refused; to be logged. Said once for each reason. It is tried again by the next full sync.
+    /// Log a rejected write. Emitted once per reason; the next full sync retries the write.
     Refused {
         /// What was to be written.
         subject: WriteSubject,
@@ -120,7 +120,7 @@ pub enum SyncOutput {
     },
 }
 
-/// What a write is about.
+/// The row that a write targets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WriteSubject {
     /// The node itself.

@@ -1,21 +1,21 @@
-//! The machine: what goes in, what comes out, and what is under way.
+//! The anti-entropy state machine.
 //!
-//! Each service and check is in one of these places until the catalog holds what the agent has:
+//! A service or check that is out of sync is in one of these sets:
 //!
-//! | place | meaning | leaves it when |
+//! | set | meaning | leaves it when |
 //! |---|---|---|
-//! | `due` | may differ from what the catalog is believed to hold: written if it does | there is room for a write |
-//! | `busy` | a write is under way; a newer change of the row waits in `due` | the write is answered or given up |
-//! | `held` | a write failed without an answer: the servers cannot be reached | any write succeeds, or a full sync |
-//! | `unsure` | its tags are the catalog's to decide, so they are read before it is written | the next full sync |
-//! | `deferred` | only a check's output changed, not for the first time | its time within `check_update_interval` |
+//! | `due` | may differ from the believed catalog state; written if it does | a write slot is free |
+//! | `busy` | a write is in flight; a newer change waits in `due` | the write completes or is abandoned |
+//! | `held` | a write got no response: the servers are unreachable | any write succeeds, or on a full sync |
+//! | `unsure` | the catalog owns its tags, so they are read before it is written | the next full sync |
+//! | `deferred` | only a check's output changed, and not for the first time | within `check_update_interval` |
 //!
-//! `tainted` is no such place. It lists the rows written while a full sync reads the catalog: the rows read may be
-//! older than the write, so for these the belief from before the read is kept.
+//! `tainted` is separate. It lists rows written during a full sync's read, which may be stale for them, so they keep
+//! their earlier belief.
 //!
-//! Example: `web` turns critical while no leader is elected. Its check goes `due`, `busy`, `held`; one write at a time
-//! tries whether the servers are back. The first that succeeds returns everything from `held` to `due`, and eight
-//! writes at a time bring the catalog up to date.
+//! Example: `web` turns critical while there is no leader. Its check goes `due`, `busy`, `held`, and one write at a
+//! time probes the servers. The first success moves everything from `held` to `due`, and up to eight concurrent writes
+//! catch up.
 
 use super::CONFIRMED;
 use super::belief::{Belief, Beliefs};
@@ -39,8 +39,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Has the catalog follow one agent. What it remembers is bounded by what is registered here and what the catalog has
-/// of the node.
+/// Syncs one agent's registrations to the catalog. Memory is bounded by the local registrations and the node's rows.
 #[derive(Debug)]
 pub struct AntiEntropy {
     pub(super) node: NodeSpec,
@@ -50,18 +49,18 @@ pub struct AntiEntropy {
     /// Checks of the view by the service they belong to.
     pub(super) owned: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     pub(super) beliefs: Beliefs,
-    /// What is written as soon as there is room.
+    /// Written as soon as a slot is free.
     pub(super) due: DueWrites,
-    /// What could not be written and waits for the next full sync.
+    /// Failed writes that wait for the next full sync.
     pub(super) held: DueWrites,
-    /// Whether the node's row gets writes of its own, instead of going along with services and checks.
+    /// Whether the node's row is written separately, and not together with services and checks.
     pub(super) node_apart: bool,
-    /// Services whose tags the catalog decides about and that have changed here: it is asked before they are written.
+    /// Locally changed services with tag override. The catalog is read before they are written.
     unsure: BTreeSet<Arc<str>>,
     pub(super) own_tags: OwnTags,
     pub(super) under_way: BTreeMap<WriteId, Vec<WritePart>>,
     pub(super) busy: BTreeSet<WriteSubject>,
-    /// What was written while the catalog was being read.
+    /// Rows written during the current fetch.
     pub(super) tainted: BTreeSet<WriteSubject>,
     pub(super) refused: BTreeMap<WriteSubject, String>,
     pub(super) deferred: DeferredWrites,
@@ -72,7 +71,7 @@ pub struct AntiEntropy {
     pub(super) outputs: VecDeque<SyncOutput>,
 }
 
-/// What has been done so far.
+/// Cumulative counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct SyncCounts {
     full: u64,
@@ -80,29 +79,29 @@ struct SyncCounts {
     writes: u64,
 }
 
-/// How far the catalog follows, for metrics and logs.
+/// Sync progress, for metrics and logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SyncStatus {
-    /// When the catalog was last compared with everything here.
+    /// Time of the last full sync.
     pub last_full: Option<Instant>,
     /// Full syncs so far.
     pub full: u64,
     /// Full syncs that failed.
     pub failed: u64,
-    /// Writes begun so far.
+    /// Writes started so far.
     pub writes: u64,
-    /// Writes under way.
+    /// Writes in flight.
     pub under_way: usize,
-    /// Things that wait to be written, or to be tried again.
+    /// Rows waiting to be written or retried.
     pub waiting: usize,
-    /// Checks whose output the catalog will learn later.
+    /// Checks with a deferred output update.
     pub deferred: usize,
-    /// Things that the catalog refuses.
+    /// Rows that the catalog rejects.
     pub refused: usize,
 }
 
 impl AntiEntropy {
-    /// Nothing is registered yet, and the first full sync is due at once.
+    /// Starts with no registrations and a full sync due immediately.
     pub fn new(now: Instant, setup: SyncSetup) -> AntiEntropy {
         AntiEntropy {
             node: setup.node,
@@ -129,7 +128,7 @@ impl AntiEntropy {
         }
     }
 
-    /// How far the catalog follows.
+    /// The current sync progress.
     pub fn status(&self) -> SyncStatus {
         SyncStatus {
             last_full: self.last_full,
@@ -143,8 +142,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Whether the catalog was told of this, or that was tried: there is nothing left that whoever made the change
-    /// could wait for.
+    /// Whether a write of this change has completed or failed, so that the caller has nothing left to wait for.
     pub fn is_attempted(&self, touched: &TouchedRegistration) -> bool {
         match touched {
             TouchedRegistration::Service(id) => {
@@ -172,13 +170,12 @@ impl AntiEntropy {
                     self.service_touched(now, id);
                 }
                 TouchedRegistration::Check(id) => self.check_touched(now, &before, id),
-                // The first output tells why the check stands as it does.
+                // The first output explains the check's status, so it is not deferred.
                 TouchedRegistration::Output(id) if self.check_update_interval.is_zero() || !self.has_output(&id) => {
                     self.check_touched(now, &before, id);
                 }
                 TouchedRegistration::Output(id) => {
-                    // By chance, from half the interval to one and a half: agents that were started together do not
-                    // write together.
+                    // Jitter between 0.5 and 1.5 intervals, so that agents started together do not write together.
                     let wait = self.check_update_interval / 2 + part(self.check_update_interval, &mut self.rng);
                     self.deferred.add(&id, now + wait);
                 }
@@ -195,7 +192,7 @@ impl AntiEntropy {
         let belief = self.beliefs.service(&id);
         let fresh = matches!(belief, Belief::Is { since, .. } if now.since(*since) < CONFIRMED);
         match self.view.services.get(&id) {
-            // Registered again without a change, as many clients do every few seconds: that must cost no write.
+            // Many clients re-register unchanged services every few seconds. That must not cost a write.
             Some(service) if fresh && belief.is(&service.spec) => return self.own_tags.stored(&service.spec),
             Some(service) if service.spec.tag_authority == TagAuthority::Catalog => {
                 self.unsure.insert(id);
@@ -204,7 +201,8 @@ impl AntiEntropy {
             }
             Some(_) | None => {}
         }
-        // An old belief may be wrong: somebody may have removed the row by hand, and registers again to have it back.
+        // An old belief may be wrong: the row may have been removed by hand, and this registration is meant to restore
+        // it.
         if !fresh && belief.row().is_some() {
             self.beliefs.services.insert(id.clone(), Belief::Unknown);
         }
@@ -215,7 +213,7 @@ impl AntiEntropy {
         self.deferred.remove(&id);
         let was = before.checks.get(&id).map(|check| check.definition.service_id.as_str());
         let is = self.view.checks.get(&id).map(|check| check.definition.service_id.as_str());
-        // The check moved to another service, or appeared, or went: keep the index by service true.
+        // The check was added, removed or moved to another service: update the index by service.
         if was != is {
             if let Some(was) = was
                 && let Some(owned) = self.owned.get_mut(was)
@@ -237,7 +235,7 @@ impl AntiEntropy {
                 let service = service_of(service);
                 self.due.add_check(&id, service);
             }
-            // With its service it goes anyway.
+            // The check is removed together with its service.
             (Some(service), None) if !service.is_empty() && !self.view.services.contains_key(service) => {}
             (_, None) => self.due.add_check(&id, None),
         }
@@ -247,7 +245,7 @@ impl AntiEntropy {
         self.counts.full += 1;
         self.last_full = Some(now);
         self.pace.usual(now, &mut self.rng);
-        // Writes that are still under way may or may not have been in what was read.
+        // The read may or may not reflect writes that are still in flight.
         self.tainted.extend(self.busy.iter().cloned());
         self.unsure.clear();
         self.compare(now, found);
@@ -259,12 +257,11 @@ impl AntiEntropy {
         });
     }
 
-    /// Reads the catalog, behind a barrier if a write that was given up could still change what is read.
+    /// Starts a fetch, preceded by a barrier if an abandoned write could still be applied.
     pub(super) fn begin_fetch(&mut self, fetch: FetchId) {
         self.tainted.clear();
-        // A write whose answer never came may still arrive at the leader, even after this read. The barrier is a write
-        // with a higher number: once it is applied, the state refuses the lost one for good, and what is read
-        // afterwards stays true.
+        // An abandoned write may still reach the leader, even after this read. The barrier is a write with a higher
+        // number: once it is applied, the lost one is fenced off and cannot invalidate the read.
         if !self.numbers.is_adrift() {
             self.outputs.push_back(SyncOutput::Fetch(fetch));
             return;
@@ -280,7 +277,7 @@ impl AntiEntropy {
         if self.pace.end(fetch) {
             self.counts.failed += 1;
             self.tainted.clear();
-            // Nothing was read, so their tags are as uncertain as before. They wait with what could not be written.
+            // The read failed, so their tags are still uncertain. They wait with the failed writes.
             let unsure = std::mem::take(&mut self.unsure);
             unsure.iter().for_each(|id| self.held.add_service(id));
             self.pace.retry(now, &mut self.rng);
@@ -296,12 +293,10 @@ impl AntiEntropy {
         !self.under_way.values().flatten().any(of_service)
     }
 
-    /// Begins what there is room for. While something is held back, one write at a time tries whether the catalog is
-    /// there again.
+    /// Starts writes while slots are free. While anything is held, only one write at a time probes the servers.
     fn pump(&mut self) {
         let room = if self.held.is_empty() { MAX_UNDER_WAY } else { 1 };
-        // Answers come back out of order, so independent rows are written side by side; `busy` keeps writes of one row
-        // apart.
+        // Independent rows are written concurrently; `busy` serializes the writes to one row.
         while !is_at_bound("catalog-writes", self.under_way.len(), room, 1) {
             let Some(plan) = self.plan() else { return };
             let (write, order) = self.numbers.next(self.under_way.keys());

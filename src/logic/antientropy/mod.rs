@@ -1,12 +1,10 @@
-//! The catalog follows the agent: what is registered here is written there, and what is not is removed, as a machine
-//! without IO.
+//! Anti-entropy: a sans-IO state machine that makes the catalog match the agent's local registrations.
 //!
-//! A change of a registration or of a check's status is written at once; what a check says beside that waits a little.
-//! Everything is compared now and then, so that whatever was lost, or done by hand, is put right (a full sync). What
-//! the catalog is known to hold is not written again.
+//! Registration and status changes are written immediately; output-only changes are deferred. A periodic full sync
+//! compares everything, to repair lost writes and manual edits. Rows known to be in sync are not rewritten.
 //!
-//! While writes fail, what failed waits for the next full sync, which is tried four times soon, then every 15 to 30
-//! seconds, and within three seconds of a server being found; only what is new is tried at once, one at a time.
+//! Failed writes wait for the next full sync, which is retried four times quickly, then every 15 to 30 seconds, and
+//! within three seconds of finding a server. Meanwhile only new changes are attempted, one at a time.
 
 mod belief;
 mod compare;
@@ -29,11 +27,11 @@ pub use node::{node_meta, node_spec};
 pub use pace::{FOUND_STAGGER, FULL_INTERVAL, RETRY_INTERVAL, full_interval};
 pub use plan::{MAX_CHECKS_OF_A_WRITE, MAX_UNDER_WAY};
 
-/// A registration that is made again without a change is written again if the catalog was last known to hold it this
-/// long ago: somebody may have removed it there by hand.
+/// An unchanged re-registration is written again if the row was last confirmed this long ago: it may have been removed
+/// from the catalog by hand.
 pub const CONFIRMED: std::time::Duration = std::time::Duration::from_secs(30);
 
 const _: () = assert!(CONFIRMED.as_nanos() < FULL_INTERVAL.as_nanos(), "a belief is refreshed by each full sync, and old before the next");
 
-/// The service of servers. Their leader keeps it, no agent.
+/// The servers' own service. The leader manages it, not the agents.
 pub const CONSUL_SERVICE: &str = "consul";

@@ -5,15 +5,13 @@ use crate::state::nodes::NodeSpec;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// What an agent's node says of itself: the operator's pairs, and Consul's word for the part of the network it is in,
-/// which is always the whole.
+/// The node's metadata: the operator's pairs plus Consul's network segment key, which is always the default segment.
 pub fn node_meta(mut pairs: BTreeMap<String, String>) -> BTreeMap<String, String> {
     pairs.entry("consul-network-segment".to_owned()).or_default();
     pairs
 }
 
-/// The node of an agent that others reach at `lan`, and from other datacenters at `wan`. `meta` are the operator's
-/// pairs.
+/// The node row of an agent with addresses `lan` and `wan`. `meta` is the operator's metadata.
 pub fn node_spec(id: NodeId, name: NodeName, lan: IpAddr, wan: IpAddr, meta: BTreeMap<String, String>) -> NodeSpec {
     let family = |ip: IpAddr| match ip {
         IpAddr::V4(_) => "ipv4",

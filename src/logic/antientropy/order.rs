@@ -1,8 +1,7 @@
-//! The order of the agent's writes, however late one arrives.
+//! Sequence numbers that order the agent's writes, however late they arrive.
 //!
-//! A write that is given up may lie somewhere and take effect at any time, until one that was sent later has been
-//! applied. So one that changes nothing (a barrier) goes ahead of a full sync as long as such writes may lie about:
-//! what is read afterwards stays so.
+//! An abandoned write can still take effect until a later one has been applied. While that is possible, a no-op write
+//! (a barrier) precedes each full sync, so that no late write can invalidate the read.
 
 use super::interface::{FetchId, WriteId};
 use crate::model::NodeId;
@@ -13,46 +12,46 @@ pub(super) struct WriteNumbers {
     node: NodeId,
     life: u64,
     last: u64,
-    /// Writes up to this number are of an earlier life.
+    /// Writes up to this number belong to an earlier `life`.
     began: u64,
-    /// Writes up to this number may have been given up and may still arrive.
+    /// Writes up to this number may have been abandoned and may still arrive.
     adrift: Option<u64>,
     barrier: Option<(WriteId, FetchId)>,
 }
 
 impl WriteNumbers {
     pub fn new(node: NodeId, life: u64) -> WriteNumbers {
-        // An earlier life has left who knows what behind.
+        // Writes from before the restart may still be in flight.
         WriteNumbers { node, life, last: 0, began: 0, adrift: (life > 1).then_some(0), barrier: None }
     }
 
-    /// The next write, while these older ones are waited for.
+    /// Numbers the next write. `open` are the older writes that are still awaited.
     pub fn next<'a>(&mut self, open: impl Iterator<Item = &'a WriteId>) -> (WriteId, WriteOrder) {
         self.last += 1;
         let open = open.map(|write| write.0).filter(|number| *number > self.began).collect();
         (WriteId(self.last), WriteOrder { node: self.node, life: self.life, number: self.last, open })
     }
 
-    /// A write was given up.
+    /// Records that a write was abandoned.
     pub fn given_up(&mut self) {
         self.adrift = Some(self.last);
     }
 
-    /// A write was applied, or refused by the state, which comes to the same: nothing older that was given up when it
-    /// was sent can arrive any more.
+    /// Records that a write reached the state machine, applied or rejected. That fences off all writes abandoned before
+    /// it was sent.
     pub fn arrived(&mut self, write: WriteId) {
-        // Example: write 5 is given up while 6 and 7 are under way, so `adrift` is 7. Both name 5 as still open, so 5
-        // may be applied after them. Write 8 does not: once it was applied, the state refuses 5.
+        // Example: write 5 is abandoned while 6 and 7 are in flight, so `adrift` is 7. Both name 5 as still open, so 5
+        // may be applied after them. Write 8 does not: once it was applied, the state rejects 5.
         self.adrift = self.adrift.filter(|adrift| write.0 <= *adrift);
     }
 
-    /// Whether a write that was given up may still arrive.
+    /// Whether an abandoned write may still arrive.
     pub fn is_adrift(&self) -> bool {
         self.adrift.is_some()
     }
 
-    /// No write of `life` is taken any more: a newer one begins, unless it has already. If ours is too far ahead
-    /// to be taken, it goes back.
+    /// Moves past `life`, which the servers have fenced off, unless that is done already. If ours is too far ahead to
+    /// be accepted, it moves back.
     pub fn outlive(&mut self, life: u64) {
         if life >= self.life || self.life - life > MAX_LIFE_STEP {
             self.life = life.saturating_add(1);
@@ -61,12 +60,12 @@ impl WriteNumbers {
         }
     }
 
-    /// This write goes ahead of that fetch.
+    /// Records `write` as the barrier for `fetch`.
     pub fn set_barrier(&mut self, write: WriteId, fetch: FetchId) {
         self.barrier = Some((write, fetch));
     }
 
-    /// The fetch this write went ahead of.
+    /// The fetch for which `write` was the barrier, if any.
     pub fn take_barrier(&mut self, write: WriteId) -> Option<FetchId> {
         self.barrier.take_if(|(barrier, _)| *barrier == write).map(|(_, fetch)| fetch)
     }
@@ -78,7 +77,7 @@ mod tests {
     use crate::model::{NodeName, Timestamp};
     use crate::state::{CatalogCommand, Command, Reply, Stamped, State};
 
-    /// Writes until one is taken, and returns how many were not. A leader of an older release does not check.
+    /// Writes until one is accepted, and returns the number rejected. A leader of an older release does not check.
     fn refusals(state: &mut State, life: u64, is_checked: bool) -> usize {
         let mut numbers = WriteNumbers::new(NodeId::from(7), life);
         let attempt = |_: &usize| {

@@ -1,12 +1,12 @@
-//! What becomes of writes.
+//! Handling of write results.
 //!
-//! | outcome | the catalog holds | next |
+//! | outcome | catalog state | next |
 //! |---|---|---|
-//! | done | what was sent | whatever was held back is due again: servers can be reached |
-//! | refused | unknown | tried again at the next full sync; logged once for each reason |
-//! | denied | unknown | like refused, but the next full sync comes sooner; the node is written apart from now on |
-//! | superseded | unknown: the node was removed, or the agent began anew | written at once, then all is compared |
-//! | unknown | either: no answer came | held until a write succeeds, or the next full sync |
+//! | done | what was sent | held rows are due again, since the servers are reachable |
+//! | refused | unknown | retried at the next full sync; logged once per reason |
+//! | denied | unknown | like refused, with an earlier full sync; the node is written separately from now on |
+//! | superseded | unknown: the node was removed, or the agent restarted | rewritten immediately, then a full sync |
+//! | unknown | either: no response | held until a write succeeds, or the next full sync |
 
 use super::belief::{Belief, CatalogRead};
 use super::compare::service_of;
@@ -25,7 +25,7 @@ impl AntiEntropy {
             WriteOutcome::Superseded { life } => self.numbers.outlive(*life),
             WriteOutcome::Unknown => self.numbers.given_up(),
         }
-        // The barrier of a full sync changes nothing itself: once it is through, the catalog can be read.
+        // A barrier changes nothing. Once it is applied, the catalog can be read.
         if let Some(fetch) = self.numbers.take_barrier(write) {
             match outcome {
                 WriteOutcome::Unknown => self.fetch_failed(now, fetch),
@@ -51,7 +51,7 @@ impl AntiEntropy {
     }
 
     fn denied(&mut self, now: Instant, sent: Vec<WritePart>, reason: String) {
-        // A write has one token. That of a service seldom may write the node, and the agent's seldom the service.
+        // A write has one token. A service's token can rarely write the node, and the agent's rarely the service.
         self.node_apart = true;
         let has_node = sent.iter().any(|sent| matches!(sent, WritePart::Node(_)));
         if has_node && sent.len() > 1 {
@@ -72,7 +72,7 @@ impl AntiEntropy {
                     self.pace.name_is_ours();
                     self.beliefs.node = Belief::Is { row, since: now };
                     if self.beliefs.read == CatalogRead::Never {
-                        // The name is ours: now it can be seen what else is there.
+                        // The name is ours now, so sync the rest of the node's rows.
                         self.pace.by(now);
                     }
                 }
@@ -80,7 +80,7 @@ impl AntiEntropy {
                     if let Some(row) = &row {
                         self.own_tags.stored(row);
                     } else {
-                        // Its checks went with it. Registered again, they have no output there yet.
+                        // Its checks were removed with it, so after re-registration they have no output in the catalog.
                         let with_it = |belief: &&mut Belief<CheckSpec>| belief.row().is_some_and(|row| *row.service_id == *id);
                         self.beliefs.checks.values_mut().filter(with_it).for_each(|belief| *belief = Belief::Absent);
                     }
@@ -97,11 +97,10 @@ impl AntiEntropy {
 
     fn refused(&mut self, now: Instant, sent: Vec<WritePart>, reason: String) {
         if sent.iter().any(|sent| matches!(sent, WritePart::Node(_))) {
-            // The name may be a dead node's, whose place we take: the leader is about to free it.
+            // The name may belong to a dead node that we replace, which the leader is about to remove.
             self.pace.back_off(now, &mut self.rng);
         }
-        // One write may carry a node, a service and its checks. The operator is told of the service, which is what was
-        // registered.
+        // One write may carry a node, a service and its checks. Report the service, since that is what was registered.
         let about = sent.iter().rev().map(WritePart::subject).find(|subject| matches!(subject, WriteSubject::Service(_)));
         let about = about.or_else(|| sent.last().map(WritePart::subject));
         let known = about.as_ref().is_some_and(|about| self.refused.get(about) == Some(&reason));
@@ -123,7 +122,7 @@ impl AntiEntropy {
         self.pace.retry(now, &mut self.rng);
     }
 
-    /// Another life had begun, or the node was removed: it is written again at once, and what else is amiss is found.
+    /// Handles a fenced-off write (newer `life`, or node removed): rewrites it immediately and schedules a full sync.
     fn superseded(&mut self, now: Instant, sent: Vec<WritePart>) {
         let again = self.again(sent);
         self.due.merge(again);
@@ -131,7 +130,7 @@ impl AntiEntropy {
         self.pace.by(now);
     }
 
-    /// What has to be written again because nobody knows any more what the catalog holds there.
+    /// The rows to rewrite because their catalog state is now unknown.
     fn again(&mut self, sent: Vec<WritePart>) -> DueWrites {
         let mut again = DueWrites::default();
         for sent in sent {
@@ -148,7 +147,7 @@ impl AntiEntropy {
         again
     }
 
-    /// Nobody knows any more what the catalog holds there.
+    /// Marks a row's catalog state as unknown.
     fn doubt(&mut self, sent: &WritePart) {
         match sent {
             WritePart::Node(_) => self.beliefs.node = Belief::Unknown,

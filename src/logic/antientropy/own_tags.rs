@@ -1,11 +1,11 @@
-//! With `enable_tag_override` the catalog decides about a service's tags, until the service is registered with others
-//! than last time. Example: Patroni sets that flag, and registers `primary` instead of `replica` after a failover.
+//! With `enable_tag_override` the catalog owns a service's tags, until the service is re-registered with different
+//! ones. Example: Patroni sets that flag, and registers `primary` instead of `replica` after a failover.
 
 use crate::logic::local::LocalView;
 use crate::model::{ServiceSpec, TagAuthority};
 use std::collections::BTreeMap;
 
-/// By the ID of such a service: the tags that it was last registered with, and whether the catalog has yet to get them.
+/// By service ID: the tags of the last registration, and whether they still have to be written.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct OwnTags(BTreeMap<String, (Vec<String>, bool)>);
 
@@ -19,19 +19,19 @@ impl OwnTags {
         self.0.insert(id.to_owned(), (service.spec.tags.clone(), are_new));
     }
 
-    /// The tags of `own` are about to be replaced with the catalog's.
+    /// Called before the tags of `own` are replaced with the catalog's.
     pub fn overridden(&mut self, own: &ServiceSpec) {
         self.0.entry(own.id.clone()).or_insert_with(|| (own.tags.clone(), false));
     }
 
-    /// The catalog has `row`.
+    /// Records that the catalog holds `row`.
     pub fn stored(&mut self, row: &ServiceSpec) {
         if let Some((tags, are_new)) = self.0.get_mut(&row.id) {
             *are_new &= *tags != row.tags;
         }
     }
 
-    /// Whether the service's own tags count.
+    /// Whether the local tags are new, and so override the catalog's.
     pub fn are_new(&self, id: &str) -> bool {
         self.0.get(id).is_some_and(|(_, are_new)| *are_new)
     }

@@ -1,4 +1,4 @@
-//! When everything is compared.
+//! Scheduling of full syncs.
 
 use super::interface::FetchId;
 use crate::model::Instant;
@@ -6,28 +6,26 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// Time between full syncs in a pool of up to `SCALE_FROM` members; as much again is added at random.
+/// Time between full syncs for up to `SCALE_FROM` members, plus up to 100 % jitter.
 pub const FULL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Time before a full sync that failed is tried again; as much again is added at random.
+/// Delay before a failed full sync is retried, plus up to 100 % jitter.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A full sync comes within this time of a server being found, at random: agents that lost it together do not come back
-/// together.
+/// Maximum random delay of the full sync after a server is found, to avoid a thundering herd.
 pub const FOUND_STAGGER: Duration = Duration::from_secs(3);
 
-/// So many failures are tried again within [`FOUND_STAGGER`]. Most are one server that went away, and meanwhile the
-/// catalog may call a broken instance healthy. A full sync that succeeds renews them, once a minute at most.
+/// Failures that are retried within [`FOUND_STAGGER`]. Most are due to one lost server, and meanwhile the catalog may
+/// list a broken instance as healthy. A successful full sync refills the budget, at most once a minute.
 const QUICK_RETRIES: u32 = 4;
 
-/// Time before a name that the catalog refuses is tried for the second time; doubled each time, up to
-/// [`FULL_INTERVAL`].
+/// Initial backoff after the catalog rejects the node's name. Doubles up to [`FULL_INTERVAL`].
 const NAME_AGAIN: Duration = Duration::from_secs(1);
 
-/// Members from which on full syncs become rarer.
+/// Pool size above which full syncs become less frequent.
 const SCALE_FROM: usize = 128;
 
-/// Time between full syncs in a pool of so many members: it grows with the logarithm of their number.
+/// Time between full syncs, which grows logarithmically with the pool size.
 pub fn full_interval(members: usize) -> Duration {
     if members <= SCALE_FROM {
         return FULL_INTERVAL;
@@ -37,18 +35,18 @@ pub fn full_interval(members: usize) -> Duration {
     FULL_INTERVAL * (doublings + 1)
 }
 
-/// See the module.
+/// The schedule of full syncs.
 #[derive(Debug)]
 pub(super) struct SyncPace {
-    /// When the next full sync begins; while one is under way, only if another was asked for meanwhile.
+    /// Start of the next full sync. During one, set only if another was requested.
     due: Option<Instant>,
-    /// The full sync under way.
+    /// The full sync in progress.
     fetching: Option<FetchId>,
     last_fetch: u64,
     members: usize,
-    /// How often in a row the node's name was refused.
+    /// Consecutive rejections of the node's name.
     refusals: u32,
-    /// What is left of [`QUICK_RETRIES`], and from when on they are renewed.
+    /// What is left of [`QUICK_RETRIES`], and the earliest time to refill them.
     quick_retries: (u32, Instant),
 }
 
@@ -58,7 +56,7 @@ impl SyncPace {
         SyncPace { due: Some(now), fetching: None, last_fetch: 0, members: 1, refusals: 0, quick_retries: (0, now) }
     }
 
-    /// When the next full sync is due; none is while one is under way.
+    /// When the next full sync is due; `None` while one is in progress.
     pub fn due(&self) -> Option<Instant> {
         self.due.filter(|_| self.fetching.is_none())
     }
@@ -72,14 +70,14 @@ impl SyncPace {
         if self.due()? > now {
             return None;
         }
-        // What asks for a full sync from now on gets another one: this one may have read the catalog before the change.
+        // Later requests get a new full sync: this one may read the catalog before their change.
         self.due = None;
         self.last_fetch += 1;
         self.fetching = Some(FetchId(self.last_fetch));
         self.fetching
     }
 
-    /// The full sync under way is over; `false` if it was not this one.
+    /// Ends the full sync in progress. Returns `false` if `fetch` is not that one.
     pub fn end(&mut self, fetch: FetchId) -> bool {
         let ours = self.fetching == Some(fetch);
         if ours {
@@ -92,7 +90,7 @@ impl SyncPace {
         self.members = members;
     }
 
-    /// The next full sync comes at its usual time, unless one comes earlier anyway.
+    /// Schedules the next periodic full sync, unless an earlier one is due.
     pub fn usual(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
         if now >= self.quick_retries.1 {
             self.quick_retries = (QUICK_RETRIES, now + FULL_INTERVAL);
@@ -101,7 +99,7 @@ impl SyncPace {
         self.by(now + interval + part(interval, rng));
     }
 
-    /// Something failed.
+    /// Schedules a full sync after a failure.
     pub fn retry(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
         if self.quick_retries.0 > 0 && self.due.is_none_or(|due| due > now + FOUND_STAGGER) {
             self.quick_retries.0 -= 1;
@@ -110,7 +108,7 @@ impl SyncPace {
         self.by(now + RETRY_INTERVAL + part(RETRY_INTERVAL, rng));
     }
 
-    /// A write was refused for a reason that may pass: another node has this name, or a token lacks a permission.
+    /// Backs off after a rejection that may be temporary: a name conflict or a missing permission.
     pub fn back_off(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
         // 1 s, 2 s, 4 s, up to 60 s: a name is free soon after its holder died, and may never be while the holder
         // lives.
@@ -119,23 +117,23 @@ impl SyncPace {
         self.by(now + pause + part(pause, rng));
     }
 
-    /// The catalog has the node as it is.
+    /// Resets the backoff, since the catalog has accepted the node.
     pub fn name_is_ours(&mut self) {
         self.refusals = 0;
     }
 
-    /// There is somebody again to ask.
+    /// Schedules a full sync after a server was found.
     pub fn found(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
         self.by(now + part(FOUND_STAGGER, rng));
     }
 
-    /// A full sync begins at `at` at the latest.
+    /// Schedules a full sync no later than `at`.
     pub fn by(&mut self, at: Instant) {
         self.due = Some(self.due.map_or(at, |due| due.min(at)));
     }
 }
 
-/// A random part of `whole`.
+/// A random fraction of `whole`.
 pub(super) fn part(whole: Duration, rng: &mut ChaCha8Rng) -> Duration {
     whole.mul_f64(rng.random_range(0.0..1.0))
 }

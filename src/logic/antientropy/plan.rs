@@ -1,4 +1,4 @@
-//! The next write.
+//! Builds the next catalog write.
 
 use super::belief::Belief;
 use super::interface::WriteSubject;
@@ -11,15 +11,15 @@ use crate::state::{CatalogCommand, MAX_OPEN_WRITES, NodeUpdate};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The most writes under way at once.
+/// Maximum writes in flight.
 pub const MAX_UNDER_WAY: usize = 8;
 
 const _: () = assert!(MAX_UNDER_WAY < MAX_OPEN_WRITES, "a write can name all others under way, and a barrier, as still waited for");
 
-/// The most checks of one write. More of a service follow in writes of their own.
+/// Maximum checks per write. A service's remaining checks follow in further writes.
 pub const MAX_CHECKS_OF_A_WRITE: usize = 64;
 
-/// One thing that a write makes so.
+/// One row of a write.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum WritePart {
     Node(NodeSpec),
@@ -39,7 +39,7 @@ impl WritePart {
     }
 }
 
-/// A write that is ready to go.
+/// A write that is ready to send.
 #[derive(Debug)]
 pub(super) struct ReadyWrite {
     pub command: CatalogCommand,
@@ -48,7 +48,7 @@ pub(super) struct ReadyWrite {
 }
 
 impl AntiEntropy {
-    /// The next write of what is due and differs, if any; what does not differ is due no longer.
+    /// The next write for due rows that differ, if any. Rows found to be in sync are no longer due.
     pub(super) fn plan(&mut self) -> Option<ReadyWrite> {
         self.plan_service().or_else(|| self.plan_check()).or_else(|| self.plan_node())
     }
@@ -57,7 +57,7 @@ impl AntiEntropy {
         let mut next = self.due.services.keys().next().cloned();
         while let Some(id) = next {
             let service = self.view.services.get(&id).cloned();
-            // What is removed with a service must not arrive after it.
+            // A write for a service's checks must not arrive after the service's removal.
             let waits = self.is_busy(&WriteSubject::Service(id.clone())) || service.is_none() && !self.is_quiet(&id);
             if !waits {
                 let checks = self.due.services.remove(&id).unwrap_or_default();
@@ -77,19 +77,19 @@ impl AntiEntropy {
 
     fn plan_registration(&mut self, id: &Arc<str>, service: &LocalService, due: BTreeSet<Arc<str>>) -> Option<ReadyWrite> {
         if service.spec.tag_authority == TagAuthority::Catalog && *self.beliefs.service(id) == Belief::Unknown {
-            // Its tags are there and must not be overwritten: the next full sync sees them.
+            // The catalog's tags must not be overwritten; the next full sync reads them.
             return None;
         }
         let wanted = self.wanted_service(service);
         let differs = !self.beliefs.service(id).is(&wanted);
-        // Whoever lost the service may have lost its checks with it.
+        // If the catalog lost the service, it may have lost its checks too.
         let candidates = if differs { self.owned.get(id).cloned().unwrap_or_default() } else { due };
         let mut checks = Vec::new();
         let mut rest = BTreeSet::new();
         for check in candidates {
             let Some(local) = self.view.checks.get(&check).filter(|local| local.definition.service_id == **id).cloned() else { continue };
             let spec = local.catalog_spec();
-            // Left for a later write: one of this check is under way, or this write is full.
+            // Postponed: a write of this check is in flight, or this write is full.
             if self.is_busy(&WriteSubject::Check(check.clone())) || checks.len() >= MAX_CHECKS_OF_A_WRITE {
                 rest.insert(check);
             } else if differs || !self.beliefs.check(&check).is(&spec) {
@@ -133,7 +133,7 @@ impl AntiEntropy {
                         self.add_if_other(&id, &check, &mut checks);
                     }
                 }
-                // It belongs to a service by now and travels with that.
+                // It now belongs to a service and is written with that.
                 Some(check) => {
                     self.due.checks.remove(&id);
                     self.due.add_check(&id, Some(check.definition.service_id.as_str().into()));
@@ -167,12 +167,12 @@ impl AntiEntropy {
         (!self.beliefs.node.is(&self.node)).then(|| self.registration(String::new(), None, Vec::new()))
     }
 
-    /// A write that changes nothing, as far as the node is there.
+    /// A write that changes nothing if the node exists.
     pub(super) fn barrier(&self) -> CatalogCommand {
         CatalogCommand::Register { node: self.node.clone(), update: NodeUpdate::Skip, service: None, checks: Vec::new() }
     }
 
-    /// A registration of these, and of the node unless the catalog has it already.
+    /// A registration of these rows, and of the node unless the catalog already has it.
     fn registration(&self, token: String, service: Option<WritePart>, checks: Vec<WritePart>) -> ReadyWrite {
         // Sending the node along costs nothing, and the write succeeds even if the node was removed a moment ago.
         let skips_node = self.beliefs.node.is(&self.node) || self.node_apart && (service.is_some() || !checks.is_empty());
@@ -196,7 +196,7 @@ impl AntiEntropy {
         ReadyWrite { command, token, sent }
     }
 
-    /// A service as the catalog should have it: with the catalog's own tags where it decides about them.
+    /// The desired catalog row of a service. With tag override it keeps the catalog's tags.
     pub(super) fn wanted_service(&self, service: &LocalService) -> ServiceSpec {
         let mut wanted = service.spec.clone();
         match (service.spec.tag_authority, self.beliefs.service(&service.spec.id).row()) {

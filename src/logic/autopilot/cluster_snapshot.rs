@@ -1,4 +1,4 @@
-//! What the leader can see of the servers: gossip's word and Raft's, put together by id.
+//! The leader's view of the servers: gossip membership and Raft state, joined by node ID.
 
 use crate::gossip::{Member, MemberStatus};
 use crate::logic::server_tags::ServerTags;
@@ -10,24 +10,24 @@ use std::time::Duration;
 /// A server in the gossip pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PooledServer {
-    /// Its id.
+    /// The server's node ID.
     pub id: NodeId,
-    /// Its name.
+    /// The server's node name.
     pub name: NodeName,
-    /// Where its RPC listens.
+    /// The RPC address.
     pub addr: SocketAddr,
-    /// What it is to the pool.
+    /// Gossip status.
     pub status: MemberStatus,
-    /// The version it tells.
+    /// The advertised version.
     pub version: String,
-    /// Whether it is to vote, once it has proved itself. A read replica never is.
+    /// Whether it should become a voter once stable. A read replica never does.
     pub desired: Suffrage,
-    /// The newest format level that it reads.
+    /// The newest format level that it supports.
     pub format: FormatLevel,
 }
 
 impl PooledServer {
-    /// What a member's tags say; `None` if it is no server of `datacenter` or does not make sense.
+    /// Parses a member's tags. `None` if it is not a server of `datacenter` or the tags are invalid.
     pub fn of(member: &Member, datacenter: &Datacenter) -> Option<PooledServer> {
         let ServerTags { port, read_replica, format, expect: _ } = ServerTags::of(member, datacenter)?;
         Some(PooledServer {
@@ -45,66 +45,65 @@ impl PooledServer {
 /// A server in Raft's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftMember {
-    /// Its id.
+    /// The server's node ID.
     pub id: NodeId,
-    /// Its name there.
+    /// The name in the configuration.
     pub name: NodeName,
-    /// Its address there.
+    /// The address in the configuration.
     pub addr: SocketAddr,
-    /// Whether it has a vote.
+    /// Voter or non-voter.
     pub suffrage: Suffrage,
-    /// How long ago it answered the leader; `None` if it never has. Zero for the leader itself.
+    /// Time since it last responded to the leader; `None` if it never has. Zero for the leader.
     pub contact: Option<Duration>,
-    /// The last entry it is known to hold.
+    /// Its match index, if known.
     pub matched: Option<Index>,
 }
 
 /// A server known from gossip, from Raft, or both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedServer {
-    /// Gossip's word.
+    /// Its gossip membership, if any.
     pub pooled: Option<PooledServer>,
-    /// Raft's word.
+    /// Its Raft membership, if any.
     pub raft_member: Option<RaftMember>,
 }
 
 impl ObservedServer {
-    /// Whether gossip finds it alive.
+    /// Whether it is alive in gossip.
     pub fn is_alive(&self) -> bool {
         self.pooled.as_ref().is_some_and(|pooled| pooled.status == MemberStatus::Alive)
     }
 
-    /// Whether it has a vote.
+    /// Whether it is a voter.
     pub fn votes(&self) -> bool {
         self.raft_member.as_ref().is_some_and(|raft_member| raft_member.suffrage == Suffrage::Voter)
     }
 
-    /// How long ago it answered the leader.
+    /// Time since it last responded to the leader.
     pub fn contact(&self) -> Option<Duration> {
         self.raft_member.as_ref()?.contact
     }
 }
 
-/// All that the leader sees at one time.
+/// The leader's view of the cluster at one instant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSnapshot {
-    /// The leader: the server that looks.
+    /// The leader's own ID.
     pub ours: NodeId,
-    /// The last entry of its log.
+    /// The leader's last log index.
     pub last_index: Index,
     /// That entry's term.
     pub last_term: u64,
-    /// The format level in force: who reads less is not taken in.
+    /// The active format level. Servers that do not support it are not added.
     pub format: FormatLevel,
-    /// Of whom a majority is needed.
+    /// The voter sets that must each reach a quorum.
     pub voter_sets: VoterSets,
     /// The servers by id.
     pub servers: BTreeMap<NodeId, ObservedServer>,
 }
 
 impl ClusterSnapshot {
-    /// Puts together what gossip and Raft know. Of two members with one id, which gossip does not let in, the last
-    /// counts.
+    /// Joins gossip and Raft state. If two members share an ID, which gossip prevents, the last wins.
     pub fn join(
         ours: NodeId,
         (last_index, last_term): (Index, u64),
@@ -123,7 +122,7 @@ impl ClusterSnapshot {
         ClusterSnapshot { ours, last_index, last_term, format: FormatLevel::FIRST, voter_sets, servers }
     }
 
-    /// The servers with a vote.
+    /// The servers that are voters.
     pub fn voters(&self) -> impl Iterator<Item = (NodeId, &ObservedServer)> {
         self.servers.iter().filter(|(_, server)| server.votes()).map(|(id, server)| (*id, server))
     }

@@ -1,9 +1,8 @@
-//! The leader's duty to the servers: take new ones in, give them a vote when they have proved themselves, remove those
-//! that are gone, and never by that lose the quorum. Behaves as Consul's autopilot, with a grace before a dead server
-//! is removed.
+//! Autopilot: the leader adds new servers, promotes them once stable and removes dead ones, without ever losing quorum.
+//! It behaves like Consul's, with a grace period before a dead server is removed.
 //!
-//! One step at a time: whoever drives it looks, takes the step [`Autopilot::look`] returns, and looks again when that
-//! is committed.
+//! It makes one change at a time: the driver applies the step that [`Autopilot::look`] returns, and calls it again once
+//! that is committed.
 
 mod cluster_snapshot;
 mod formats;
@@ -24,64 +23,63 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use voters::can_spare;
 
-/// Time between looks, beside those that news of the pool asks for.
+/// Time between evaluations. Membership changes trigger additional ones.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a server must have been failed before it is removed: one that restarts is back before. Less if its vote is
-/// in the way.
+/// How long a server must be failed before removal, so that it can restart. Shorter if its vote makes quorum harder.
 pub const DEAD_GRACE: Duration = Duration::from_secs(60);
 
 /// How long a server of the configuration must have been unknown to the pool before it is removed.
 pub const UNKNOWN_GRACE: Duration = Duration::from_secs(600);
 
-/// A server that answered the leader within this counts as living, whatever its health.
+/// A server that responded to the leader this recently counts as alive, whatever its health.
 const ANSWERS: Duration = Duration::from_secs(1);
 
-/// The next thing to do to Raft's configuration.
+/// The next change to the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigurationStep {
-    /// Finish the change of voters that is half made.
+    /// Leave joint consensus.
     Finish,
-    /// Take the server in, without a vote.
+    /// Add a server as a non-voter.
     Add {
         /// The server to add.
         id: NodeId,
-        /// Its name.
+        /// Its node name.
         name: NodeName,
-        /// Where its RPC listens.
+        /// Its RPC address.
         addr: SocketAddr,
     },
-    /// Correct the name or address of a server that takes part.
+    /// Update a server's name or address.
     Correct {
-        /// The server whose address is wrong.
+        /// The server to update.
         id: NodeId,
-        /// Its name now.
+        /// The new name.
         name: NodeName,
-        /// Its address now.
+        /// The new address.
         addr: SocketAddr,
     },
-    /// Give it a vote.
+    /// Promote a non-voter.
     Promote {
-        /// The server that gets a vote.
+        /// The server to promote.
         id: NodeId,
     },
-    /// Give it the vote of a voter that is gone, and remove that one.
+    /// Promote a non-voter and remove a dead voter in one change.
     Replace {
-        /// Who is gone.
+        /// The voter to remove.
         gone: NodeId,
-        /// Who votes instead.
+        /// The server to promote.
         id: NodeId,
     },
-    /// Take its vote away: it is a read replica now.
+    /// Demote a voter that is now a read replica.
     Demote {
-        /// The server that loses its vote.
+        /// The server to demote.
         id: NodeId,
     },
-    /// Remove it.
+    /// Remove a server.
     Remove {
         /// The server to remove.
         id: NodeId,
-        /// For what reason.
+        /// The reason for the removal.
         why: RemovalReason,
     },
 }
@@ -89,38 +87,38 @@ pub enum ConfigurationStep {
 /// Why a server is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemovalReason {
-    /// It left in order, or an operator declared it gone.
+    /// It left gracefully, or by force-leave.
     Left,
     /// It failed and has not come back.
     Failed,
-    /// The pool has not known it for long.
+    /// It has been absent from the gossip pool for too long.
     Unknown,
-    /// Another server, alive, has its name or its address.
+    /// Another live server has its name or address.
     Replaced,
 }
 
-/// How a server is.
+/// A server's health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerCondition {
-    /// Alive, heard of lately, and not far behind.
+    /// Alive, recently in contact and not lagging.
     Healthy,
-    /// It failed, lags behind, or has not been heard of lately.
+    /// Failed, lagging or out of contact.
     Unhealthy,
 }
 
-/// Since when a server is as it is.
+/// A server's health, and since when.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct HealthSince {
     condition: ServerCondition,
     since: Instant,
 }
 
-/// Watches the servers for as long as this server leads. One for each time it leads.
+/// Tracks the servers for one term of leadership.
 #[derive(Debug, Default)]
 pub struct Autopilot {
-    /// When it first looked.
+    /// Time of the first evaluation.
     began: Option<Instant>,
-    /// At most one for each server seen at the last look.
+    /// At most one entry per server seen in the last evaluation.
     health: BTreeMap<NodeId, HealthSince>,
     /// Servers of the configuration that are failed or unknown, and since when.
     missing: BTreeMap<NodeId, Instant>,
@@ -128,16 +126,16 @@ pub struct Autopilot {
 }
 
 impl Autopilot {
-    /// For a server that begins to lead.
+    /// Creates the state for a newly elected leader.
     pub fn new(failed_votes: FailedVotes) -> Autopilot {
         Autopilot { failed_votes, ..Autopilot::default() }
     }
 
-    /// Judges every server as of `now`, and says what to do next, if anything.
+    /// Evaluates all servers at `now`, and returns the next configuration change, if any.
     pub fn look(&mut self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
         self.evaluate(now, snapshot, settings);
         if snapshot.voter_sets.is_joint() {
-            // Nothing else can be decided while two sets of voters count.
+            // No other change is possible during joint consensus.
             return Some(ConfigurationStep::Finish);
         }
         let step = departure(snapshot, settings)
@@ -173,8 +171,8 @@ impl Autopilot {
     }
 }
 
-/// Alive to gossip, heard of within the threshold, and at most so many entries behind. A follower that answers this
-/// leader's appends is in its term, so terms need no look of their own.
+/// Healthy means alive in gossip, and within the contact and lag thresholds. Terms need no check: a follower that
+/// acknowledges this leader's appends is in its term.
 fn condition(snapshot: &ClusterSnapshot, id: NodeId, server: &ObservedServer, settings: &AutopilotSettings) -> ServerCondition {
     let ours = id == snapshot.ours;
     let heard = ours || server.contact().is_some_and(|contact| contact <= settings.last_contact_threshold);
@@ -183,12 +181,12 @@ fn condition(snapshot: &ClusterSnapshot, id: NodeId, server: &ObservedServer, se
     if server.is_alive() && heard && follows { ServerCondition::Healthy } else { ServerCondition::Unhealthy }
 }
 
-/// Whether it answers the leader, so is not dead whatever gossip says.
+/// Whether the server responds to the leader, which proves it alive whatever gossip says.
 fn answers(server: &ObservedServer, settings: &AutopilotSettings) -> bool {
     server.contact().is_some_and(|contact| contact <= settings.last_contact_threshold.max(ANSWERS))
 }
 
-/// In the configuration, but failed or unknown to the pool, and silent.
+/// Whether the server is in the configuration, unresponsive, and failed or unknown in gossip.
 fn is_missing(server: &ObservedServer, settings: &AutopilotSettings) -> bool {
     let gone = match server.pooled.as_ref().map(|pooled| pooled.status) {
         None | Some(MemberStatus::None | MemberStatus::Failed) => true,
@@ -197,7 +195,7 @@ fn is_missing(server: &ObservedServer, settings: &AutopilotSettings) -> bool {
     server.raft_member.is_some() && gone && !answers(server, settings)
 }
 
-/// A server that left is still in Raft's configuration. It said so itself, so `min_quorum` does not hold it.
+/// Removes a server that has left. The leave was deliberate, so `min_quorum` does not apply.
 fn departure(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
     let left = |server: &ObservedServer| {
         server.pooled.as_ref().is_some_and(|pooled| pooled.status == MemberStatus::Left) && server.raft_member.is_some()
@@ -206,8 +204,7 @@ fn departure(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option
     found.find(|(id, _)| can_spare(snapshot, **id, settings)).map(|(id, _)| ConfigurationStep::Remove { id: *id, why: RemovalReason::Left })
 }
 
-/// A server of the configuration whose name or address now belongs to another one that is alive, while it is silent
-/// itself: the machine was set up anew.
+/// Removes an unresponsive server whose name or address now belongs to another live one: its host was rebuilt.
 fn replacement(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
     let seated = snapshot.servers.iter().filter_map(|(id, server)| Some((*id, server, server.raft_member.as_ref()?)));
     let mut stale = seated.filter(|(id, server, raft_member)| {
@@ -223,8 +220,7 @@ fn replacement(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Opti
         .map(|(id, _, _)| ConfigurationStep::Remove { id, why: RemovalReason::Replaced })
 }
 
-/// A server that is alive and not in the configuration, that reads what the others write, and whose address no server
-/// there has.
+/// Adds a live server that is not in the configuration, if it supports the active format and its address is unused.
 fn arrival(snapshot: &ClusterSnapshot) -> Option<ConfigurationStep> {
     let free = |addr: SocketAddr| {
         !snapshot.servers.values().any(|server| server.raft_member.as_ref().is_some_and(|raft_member| raft_member.addr == addr))
@@ -235,7 +231,7 @@ fn arrival(snapshot: &ClusterSnapshot) -> Option<ConfigurationStep> {
     Some(ConfigurationStep::Add { id: pooled.id, name: pooled.name.clone(), addr: pooled.addr })
 }
 
-/// A server that is alive under another name or address than the configuration says.
+/// Updates a live server whose name or address differs from the configuration.
 fn correction(snapshot: &ClusterSnapshot) -> Option<ConfigurationStep> {
     let alive = snapshot.servers.values().filter(|server| server.is_alive());
     let both = alive.filter_map(|server| Some((server.pooled.as_ref()?, server.raft_member.as_ref()?)));
@@ -243,7 +239,7 @@ fn correction(snapshot: &ClusterSnapshot) -> Option<ConfigurationStep> {
     Some(ConfigurationStep::Correct { id: pooled.id, name: pooled.name.clone(), addr: pooled.addr })
 }
 
-/// A voter that came back as a read replica.
+/// Demotes a voter that came back as a read replica.
 fn demotion(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
     let replica = |server: &ObservedServer| server.pooled.as_ref().is_some_and(|pooled| pooled.desired == Suffrage::NonVoter);
     let mut found = snapshot.voters().filter(|(id, server)| *id != snapshot.ours && server.is_alive() && replica(server));

@@ -1,4 +1,4 @@
-//! What autopilot tells an operator.
+//! Autopilot's health reports for operators.
 
 use super::{Autopilot, ClusterSnapshot, ServerCondition};
 use crate::api::date;
@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How the servers are.
+/// The health of all servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AutopilotReport {
-    /// The server that leads.
+    /// The leader's node ID.
     pub leader: NodeId,
-    /// All of them together: healthy when each is.
+    /// Healthy only if every server is.
     pub condition: ServerCondition,
     /// How many voters may fail before writes stop.
     pub failure_tolerance: u32,
@@ -23,37 +23,37 @@ pub struct AutopilotReport {
     pub servers: Vec<ServerReport>,
 }
 
-/// How one server is.
+/// The health of one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerReport {
-    /// Its id.
+    /// The server's node ID.
     pub id: NodeId,
-    /// Its name.
+    /// The server's node name.
     pub name: String,
     /// Its RPC address.
     pub addr: SocketAddr,
-    /// Gossip's word.
+    /// Gossip status.
     pub status: MemberStatus,
-    /// The version it tells.
+    /// The advertised version.
     pub version: String,
-    /// How long ago it answered the leader; `None` if never.
+    /// Time since it last responded to the leader; `None` if never.
     pub contact: Option<Duration>,
-    /// The term of the last entry it is known to hold, as far as the leader can tell: its own.
+    /// The term of its last entry, approximated by the leader's own.
     pub last_term: u64,
-    /// The last entry it is known to hold.
+    /// Its match index.
     pub last_index: Index,
-    /// How it is.
+    /// Current health.
     pub condition: ServerCondition,
-    /// For how long it has been so, as this leader saw it.
+    /// How long its health has been unchanged, as seen by this leader.
     pub stable_for: Duration,
-    /// Whether it has a vote.
+    /// Current suffrage.
     pub suffrage: Suffrage,
-    /// Whether it is to have one.
+    /// Intended suffrage.
     pub desired: Suffrage,
 }
 
 impl Autopilot {
-    /// How the servers are, as of the last [`Autopilot::look`], which saw `snapshot`.
+    /// The servers' health as of the last [`Autopilot::look`], which saw `snapshot`.
     pub fn report(&self, now: Instant, snapshot: &ClusterSnapshot) -> AutopilotReport {
         let servers: Vec<ServerReport> = snapshot.servers.keys().filter_map(|id| self.server_report(now, snapshot, *id)).collect();
         let healthy = |id| self.health.get(&id).is_some_and(|health| health.condition == ServerCondition::Healthy);
@@ -89,7 +89,7 @@ impl Autopilot {
 }
 
 impl AutopilotReport {
-    /// `/v1/operator/autopilot/health`, `wall` being the date now.
+    /// The body of `/v1/operator/autopilot/health`. `wall` is the current time.
     pub fn to_health(&self, wall: Timestamp) -> ServersHealth {
         let server = |server: &ServerReport| ServerHealth {
             id: server.id.to_string(),
@@ -112,8 +112,8 @@ impl AutopilotReport {
         }
     }
 
-    /// `/v1/operator/autopilot/state`, `wall` being the date now. Without redundancy zones the optimistic tolerance is
-    /// the plain one.
+    /// The body of `/v1/operator/autopilot/state`. `wall` is the current time. Without redundancy zones, the optimistic
+    /// failure tolerance equals the plain one.
     pub fn to_state(&self, wall: Timestamp) -> AutopilotState {
         let voters = self.servers.iter().filter(|server| server.suffrage == Suffrage::Voter).map(|server| server.id.to_string());
         AutopilotState {
@@ -156,7 +156,7 @@ impl AutopilotReport {
 }
 
 impl ServerReport {
-    /// A Go duration; what was never heard of is `-1ns`, as in Consul.
+    /// The last contact as a Go duration; `-1ns` if there was none, as in Consul.
     fn contact_text(&self) -> String {
         self.contact.map_or_else(|| "-1ns".to_owned(), duration::format)
     }

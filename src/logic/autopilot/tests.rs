@@ -1,4 +1,4 @@
-//! What the leader sees in, steps out; steps are carried out on a model of the configuration.
+//! Feeds snapshots to autopilot and applies its steps to a model of the Raft configuration.
 
 mod voters;
 
@@ -62,7 +62,7 @@ struct Leader {
 }
 
 impl Leader {
-    /// A leader of `voters` servers that has led for long.
+    /// A long-established leader of `voters` servers.
     fn settled(voters: u128) -> Leader {
         let mut leader = Leader::new(voters);
         assert_eq!(leader.look(), None);
@@ -98,7 +98,7 @@ impl Leader {
         self.look()
     }
 
-    /// The server dies: gossip has found out, Raft hears nothing.
+    /// Kills a server: it is failed in gossip and silent in Raft.
     fn dies(&mut self, n: u128) {
         self.pool.get_mut(&n).unwrap().status = MemberStatus::Failed;
         self.raft_members.get_mut(&n).unwrap().contact = Some(Duration::from_secs(30));
@@ -369,8 +369,8 @@ fn lives(leader: &Leader, n: u128) -> bool {
 }
 
 proptest! {
-    /// Whatever happens to the servers, no step costs the quorum, breaks `min_quorum` without a server's own word,
-    /// gives a vote to who must not have one, or touches the leader; and the steps come to an end.
+    /// No step loses quorum, violates `min_quorum` (except for a leave), promotes an ineligible server or touches the
+    /// leader, and the steps terminate.
     #[test]
     fn no_step_costs_the_quorum(
         rounds in prop::collection::vec(prop::collection::vec(any_fate(), 6), 1..5),
@@ -438,7 +438,7 @@ fn a_voter_can_be_spared_only_while_the_others_are_a_living_majority() {
     assert!(can_spare(&leader.snapshot(), id(77), &leader.settings), "who has no vote costs none");
 }
 
-/// Server `n` announces that it reads `level`.
+/// Server `n` announces that it supports `level`.
 fn reads(leader: &mut Leader, n: u128, level: u8) {
     leader.pool.get_mut(&n).unwrap().format = FormatLevel::new(level);
 }

@@ -1,9 +1,8 @@
-//! Who is to vote: new servers that have proved themselves, and no longer those that are gone.
+//! Promotion of stable servers and removal of dead voters.
 //!
-//! A failed server that restarts is back within its grace, so its vote waits for it, as long as that costs nothing. It
-//! costs something as soon as a majority is harder to find with it than without: when its replacement is to vote too
-//! (of four voters three must live, of three only two), or when the number of voters is even anyway. Then it goes at
-//! once. Should it come back, it is taken in like any new server.
+//! A failed voter is kept for a grace period, in case it restarts, unless it makes quorum harder to reach. That is so
+//! when its replacement is to be promoted (four voters need three, three need only two), or when the number of voters
+//! is already even. Then it is removed promptly, and if it returns it is added like any new server.
 
 use super::{
     Autopilot, ClusterSnapshot, ConfigurationStep, DEAD_GRACE, ObservedServer, RemovalReason, ServerCondition, UNKNOWN_GRACE, answers,
@@ -13,20 +12,20 @@ use crate::state::autopilot::AutopilotSettings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a server must have been missing in any case before it is removed: what a new leader sees first may be old.
+/// Minimum time that a server must be missing before removal: a new leader's first view may be stale.
 pub const CONFIRMATION: Duration = Duration::from_secs(3);
 
-/// What becomes of the vote of a failed server with which a majority is harder to find than without.
+/// Policy for a failed voter that makes quorum harder to reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FailedVotes {
-    /// As it must be: it is taken away at once.
+    /// Correct behaviour: it is removed promptly.
     #[default]
     GoAtOnce,
-    /// A planted fault: it stays for as long as that of any failed server.
+    /// A planted fault: it gets the full grace period.
     Stay,
 }
 
-/// Whether a majority is harder to find with a missing server's vote than without.
+/// Whether a missing voter makes quorum harder to reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum VoteBurden {
     Harder,
@@ -34,9 +33,9 @@ enum VoteBurden {
 }
 
 impl Autopilot {
-    /// A server without a vote that has been healthy for long enough; it takes the place of a voter that is gone, if
-    /// there is one. While the leader is new nobody can have been, and a cluster that is just forming should not wait:
-    /// for the first 110 % of the time, as in Consul, health alone counts.
+    /// Promotes a non-voter that has been healthy for the stabilization time, replacing a dead voter if there is one. A
+    /// new leader has no such history, and a forming cluster should not wait, so for the first 110 % of that time
+    /// current health is enough, as in Consul.
     pub(super) fn promotion(&self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
         let needed = settings.server_stabilization_time;
         let forming = self.began.is_some_and(|began| now.since(began) <= needed * 11 / 10);
@@ -57,8 +56,8 @@ impl Autopilot {
         })
     }
 
-    /// The voter that has been missing longest, if the server `by` can take its place. The number of voters stays, so
-    /// `min_quorum` holds it only if there are too few as it is.
+    /// The longest-missing voter, if the server `by` can replace it. The voter count is unchanged, so `min_quorum`
+    /// applies only if it is already violated.
     fn replaceable(&self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings, by: NodeId) -> Option<NodeId> {
         let voters = snapshot.voter_sets.newest();
         if !settings.cleanup_dead_servers || voters.len() < settings.min_quorum as usize {
@@ -73,8 +72,8 @@ impl Autopilot {
         spared.min_by_key(|(id, since)| (**since, **id)).map(|(id, _)| *id)
     }
 
-    /// The server that has been missing longest, if it has been for its grace and the others can spare it. Never below
-    /// `min_quorum`: if so many are missing, an operator has to look.
+    /// Removes the longest-missing server once its grace period is over, if quorum allows. Never goes below
+    /// `min_quorum`: that needs an operator.
     pub(super) fn cleanup(&self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
         if !settings.cleanup_dead_servers {
             return None;
@@ -92,8 +91,8 @@ impl Autopilot {
         overdue.min_by_key(|(since, id, _)| (*since, *id)).map(|(_, id, why)| ConfigurationStep::Remove { id, why })
     }
 
-    /// How long a missing server keeps its place, and why it loses it then. One that the pool does not know may only be
-    /// one that it does not know yet.
+    /// A missing server's grace period and removal reason. A server unknown to gossip may simply not have been
+    /// discovered yet.
     fn grace(&self, server: &ObservedServer, burden: VoteBurden) -> (Duration, RemovalReason) {
         match (&server.pooled, burden, self.failed_votes) {
             (Some(_), VoteBurden::Harder, FailedVotes::GoAtOnce) => (CONFIRMATION, RemovalReason::Failed),
@@ -108,21 +107,21 @@ impl Autopilot {
     }
 }
 
-/// Whether the voters without `id` are a quorum that lives.
+/// Whether the voters without `id` still have a live quorum.
 pub(super) fn can_spare(snapshot: &ClusterSnapshot, id: NodeId, settings: &AutopilotSettings) -> bool {
     let mut rest = snapshot.voter_sets.newest();
     !snapshot.servers.get(&id).is_some_and(ObservedServer::votes) || (rest.remove(&id) && keeps_quorum(snapshot, rest, settings))
 }
 
-/// Whether the voters can become `next` and a majority of them lives then. The leader lives. On the minority's side of
-/// a partition nothing is changed.
+/// Whether the change to the voters `next` can commit and leaves a live quorum. The leader counts as live. Nothing
+/// changes on the minority side of a partition.
 fn keeps_quorum(snapshot: &ClusterSnapshot, next: BTreeSet<NodeId>, settings: &AutopilotSettings) -> bool {
     let lives = |server: &ObservedServer| server.is_alive() && answers(server, settings);
     let lives = |id| id == snapshot.ours || snapshot.servers.get(&id).is_some_and(lives);
     can_decide(snapshot, settings) && VoterSets::uniform(next).has_majority(lives)
 }
 
-/// Whether a change that the leader begins now would be made: a majority answers it.
+/// Whether a change started now would commit, because a quorum responds.
 fn can_decide(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> bool {
     let hears = |id| id == snapshot.ours || snapshot.servers.get(&id).is_some_and(|server| answers(server, settings));
     snapshot.voter_sets.has_majority(hears)

@@ -1,14 +1,14 @@
-//! Whom an event is for: regular expressions found in the names of nodes, services and tags.
+//! Event filters: unanchored regular expressions over node, service and tag names.
 
 use crate::gossip::{Scope, Tags};
 use crate::logic::local::LocalView;
 use crate::model::{MemberTags, TagSelector};
 use regex::{Regex, RegexBuilder};
 
-/// The largest compiled expression, in bytes: any member can send one.
+/// Size limit of a compiled expression, in bytes: any member can send one.
 const MAX_REGEX_BYTES: usize = 1 << 20;
 
-/// A scope made ready.
+/// A compiled [`Scope`].
 #[derive(Debug)]
 pub struct Concern {
     node: Option<Regex>,
@@ -17,30 +17,30 @@ pub struct Concern {
     member_tags: TagSelector,
 }
 
-/// Why a scope is none. The texts are Consul's.
+/// Why a scope is invalid. The messages follow Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeError {
-    /// Tags are those of services.
+    /// A tag filter without a service filter.
     #[error("Cannot provide tag filter without service filter")]
     TagAlone,
-    /// A filter of member tags is none.
+    /// An invalid member tag filter.
     #[error("Invalid member-tag: {0}")]
     MemberTag(String),
-    /// No regular expression.
+    /// An invalid regular expression.
     #[error("Invalid {which} filter: error parsing regexp: {why}")]
     Expression {
         /// `node`, `service` or `tag`.
         which: &'static str,
-        /// What is wrong with it.
+        /// The parser's error message.
         why: String,
     },
 }
 
 impl Concern {
-    /// Makes a scope ready.
+    /// Compiles a scope.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If a filter is invalid.
     pub fn of(scope: &Scope) -> Result<Concern, ScopeError> {
         if !scope.tag.is_empty() && scope.service.is_empty() {
             return Err(ScopeError::TagAlone);
@@ -54,7 +54,7 @@ impl Concern {
         })
     }
 
-    /// Whether it takes in an agent of this name with these tags and services.
+    /// Whether an agent with this name, tags and services matches.
     pub fn takes(&self, node: &str, tags: &Tags, view: &LocalView) -> bool {
         let tagged = |tags: &[String]| self.tag.as_ref().is_none_or(|tag| tags.iter().any(|one| tag.is_match(one)));
         let served = |service: &Regex| {
@@ -73,7 +73,7 @@ fn expression(which: &'static str, text: &str) -> Result<Option<Regex>, ScopeErr
     }
     let built = RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).build();
     let expression = built.map_err(|error| {
-        // The last line tells what is wrong; those before it draw where.
+        // The last line is the message; the earlier ones only mark the position.
         let why = error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
         ScopeError::Expression { which, why }
     })?;

@@ -1,5 +1,5 @@
-//! What a handler is told about members. It is the difference to what the handler knew, so one that fell behind and
-//! lost events still ends with the truth.
+//! Membership changes for event handlers. They are diffs against what the handler last saw, so a handler that lost
+//! events still converges.
 
 use crate::config::MemberTransition;
 use crate::gossip::{EventKind, Member, MemberEvent, MemberStatus};
@@ -11,17 +11,17 @@ use std::collections::BTreeMap;
 pub struct KnownMembers(BTreeMap<NodeName, Member>);
 
 impl KnownMembers {
-    /// Takes one event in; what is news of it.
+    /// Applies one event, and returns the transition if there is one.
     pub fn hear(&mut self, event: MemberEvent) -> Option<(MemberTransition, Member)> {
         if event.kind == EventKind::Reaped { self.0.remove(event.member.name()).and_then(vanished) } else { self.see(event.member) }
     }
 
-    /// Takes the whole pool in, sorted by name; what is news of it.
+    /// Applies the full member list, sorted by name, and returns the transitions.
     pub fn catch_up(&mut self, members: &[Member]) -> Vec<(MemberTransition, Member)> {
         let gone = self.0.extract_if(.., |name, _| members.binary_search_by(|member| member.name().cmp(name)).is_err());
         let mut news: Vec<_> = gone.filter_map(|(_, member)| vanished(member)).collect();
         news.extend(members.iter().filter_map(|member| self.see(member.clone())));
-        // Those of one kind go to one run of the handler.
+        // Transitions of one kind are batched into one handler invocation.
         news.sort_by_key(|(kind, _)| *kind);
         news
     }
@@ -46,8 +46,8 @@ fn vanished(member: Member) -> Option<(MemberTransition, Member)> {
     is_present(&member).then_some((MemberTransition::Leave, member))
 }
 
-/// A member as Serf's handlers read it: name, address, role and tags, with tabs between them. Control characters are
-/// escaped, so that no member can forge a line.
+/// A member in Serf's handler format: name, address, role and tags, tab-separated. Control characters are escaped, so
+/// that no member can forge a line.
 pub fn serf_line(member: &Member) -> String {
     let tags = MemberTags::overlaid(member.tags().as_map());
     let pairs: Vec<String> = tags.iter().map(|(name, value)| format!("{name}={value}")).collect();

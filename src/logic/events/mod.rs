@@ -1,5 +1,4 @@
-//! What an agent makes of the events and questions that gossip brings: whether they concern it, and which events it
-//! remembers.
+//! The agent's handling of user events and queries: filtering, and the buffer of recent events.
 
 mod concern;
 mod members;

@@ -1,23 +1,22 @@
-//! The newest events that concerned this agent, in the order in which gossip told them: each after those its origin
-//! knew. One that comes late is the newest all the same: whoever asks for what came after an event it knows would never
-//! see what was put before that.
+//! Ring buffer of the recent events that matched this agent, in delivery order. A late event is still appended: a
+//! client that reads from a known event onwards would never see one inserted earlier.
 
 use crate::gossip::UserEvent;
 use crate::model::NodeId;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Events remembered, as in Consul. At the bound the oldest is forgotten.
+/// Buffer size, as in Consul. When full, the oldest event is dropped.
 const REMEMBERED: usize = 256;
 
-/// See the module. Cloning shares the events.
+/// The recent user events. Clones share them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EventRing {
     events: VecDeque<Arc<UserEvent>>,
 }
 
 impl EventRing {
-    /// Remembers one more.
+    /// Appends an event.
     pub fn push(&mut self, event: Arc<UserEvent>) {
         if self.events.len() == REMEMBERED {
             self.events.pop_front();
@@ -31,34 +30,33 @@ impl EventRing {
         EventRing { events: self.events.iter().filter(|event| is_visible(&event.name)).cloned().collect() }
     }
 
-    /// Those of this name, or all; oldest first.
+    /// The events with this name, or all events; oldest first.
     pub fn of<'a>(&'a self, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<UserEvent>> {
         self.events.iter().filter(move |event| name.is_none_or(|name| event.name == name))
     }
 
-    /// Those of this name, or all, that came after the one with the id `last`; if that is not remembered, all of them.
+    /// Like `of`, but only after the event with ID `last`. If that is no longer buffered, returns all.
     pub fn after<'a>(&'a self, last: Option<u128>, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<UserEvent>> {
         let known = last.and_then(|last| self.events.iter().rposition(|event| event.id == last));
         let told = known.map_or(0, |at| at + 1);
         self.events.iter().skip(told).filter(move |event| name.is_none_or(|name| event.name == name))
     }
 
-    /// What `X-Consul-Index` says of them: the newest one's ([`index_of`]), 1 if there is none. It does not rise:
-    /// whoever waits, waits until it is another.
+    /// The `X-Consul-Index` of these events: [`index_of`] the newest, or 1 if there is none. It is not monotonic, so a
+    /// blocking query waits until it differs.
     pub fn index(&self, name: Option<&str>) -> u64 {
         self.of(name).last().map_or(1, |event| index_of(event.id))
     }
 }
 
-/// An event's id as an index: one half of it laid over the other, as Consul does.
+/// Folds an event ID into an index by combining its two halves, as Consul does.
 pub const fn index_of(id: u128) -> u64 {
     (id >> 64) as u64 ^ id as u64
 }
 
-/// The id of a new event: a random UUID whose [index](index_of) is below 2^53. Clients that know no other number than a
-/// double, JavaScript's among them, would round a larger one, hand back an index that no event has, and so be answered
-/// at once for ever. For that the halves begin with the same eleven bits, two of which are the variant's; the version
-/// stands further back.
+/// A new event ID: a random UUID whose [index](index_of) is below 2^53. Clients that parse numbers as doubles, such as
+/// JavaScript, would round a larger index, and their blocking queries would never block. So both halves start with the
+/// same eleven bits, which include the two variant bits but not the version.
 pub fn event_id(random: [u8; 16]) -> NodeId {
     const FIRST: u128 = 0x7ff << 53;
     let id = NodeId::from_random(random).as_u128();

@@ -1,28 +1,28 @@
-//! The time that counts: that during which this process ran.
+//! A clock that excludes the time during which this process was stalled.
 
 use crate::model::Instant;
 use std::time::Duration;
 
-/// How often the watch is looked at while anything runs, so that an outage is noticed.
+/// Tick interval while any timer runs, so that a stall is detected.
 const BEAT: Duration = Duration::from_secs(1);
-/// A look that is later than this was kept from us: by a frozen machine, or one too busy to serve its clients either.
+/// A tick later than this indicates a stall: the host was frozen, or too busy to serve its clients.
 const LATE: Duration = Duration::from_millis(500);
-/// After an outage nothing ends for so long: what clients sent meanwhile is read first.
+/// After a stall nothing expires for this long, so that queued renewals are read first.
 const SETTLING: Duration = Duration::from_secs(1);
 
-/// Whether the clock was to be looked at each [`BEAT`].
+/// Whether a tick was expected every [`BEAT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClockWatch {
-    /// A look was due after each [`BEAT`].
+    /// Ticks were expected.
     Due,
-    /// Nothing was waited for.
+    /// No timer was running.
     None,
 }
 
-/// A clock that stands still while the process does.
+/// A clock that pauses while the process is stalled.
 #[derive(Debug)]
 pub(super) struct RunningClock {
-    /// The last look, and what the clock showed.
+    /// Time of the last tick.
     seen: Instant,
     time: Duration,
     settled: Instant,
@@ -33,8 +33,7 @@ impl RunningClock {
         RunningClock { seen: now, time: Duration::ZERO, settled: now }
     }
 
-    /// Goes on to `now`. Of a look that comes too late, only the time up to when it should have come counts; while
-    /// nothing runs, none is due.
+    /// Advances to `now`. A late tick counts only up to when it was due. While no timer runs, none is due.
     pub(super) fn tick(&mut self, now: Instant, looks: ClockWatch) {
         let passed = now.since(self.seen);
         let late = looks == ClockWatch::Due && passed > BEAT + LATE;
@@ -45,22 +44,22 @@ impl RunningClock {
         self.seen = self.seen.max(now);
     }
 
-    /// What it shows, as of the last look.
+    /// The clock's reading at the last tick.
     pub(super) fn time(&self) -> Duration {
         self.time
     }
 
-    /// When it will show `time`, if it runs on; that may lie in the past.
+    /// When the clock will read `time`, barring stalls. May be in the past.
     pub(super) fn when(&self, time: Duration) -> Instant {
         (self.seen + time.saturating_sub(self.time)).max(self.settled)
     }
 
-    /// When it should be looked at next.
+    /// When the next tick is due.
     pub(super) fn next_beat(&self) -> Instant {
         self.seen + BEAT
     }
 
-    /// Whether an outage has just ended.
+    /// Whether a stall has just ended.
     pub(super) fn is_settling(&self, now: Instant) -> bool {
         now < self.settled
     }

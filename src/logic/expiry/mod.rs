@@ -1,10 +1,9 @@
-//! A leader's watch over what ends by itself: sessions that nobody renews, keys with a TTL, lock-delays.
+//! The leader's timers for session TTLs, key TTLs and lock-delays.
 //!
-//! Nothing ends early. Time is measured on the leader's own monotonic clock from when it saw the timer set or renewed,
-//! all of it anew after an election or a restore, and time during which this process did not run does not count (a
-//! frozen leader would otherwise end what its clients could not renew at it; etcd #15247). Whatever is due waits for a
-//! proof that this server leads; what is renewed meanwhile lives on. What is due by then ends in one entry of the log,
-//! and until its fate is known nobody is told that it was renewed.
+//! Nothing expires early. Time is measured on the leader's monotonic clock from when it saw the timer set or renewed,
+//! and restarts after an election or a restore. Stalls do not count, or a frozen leader would expire sessions that
+//! clients could not renew (etcd #15247). Due timers wait for a leadership check, and can still be renewed meanwhile.
+//! The rest expire in one log entry, and no renewal of them is confirmed until its outcome is known.
 
 mod clock;
 #[cfg(test)]
@@ -22,92 +21,93 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Expiries of one entry. More wait for the next.
+/// Maximum expirations per log entry.
 const MAX_BATCH_SIZE: usize = 4_096;
-/// Bytes of keys in one entry, beyond which no more are added.
+/// Soft limit on the bytes of keys per log entry.
 const MAX_KEY_BYTES: usize = 256 * 1_024;
-/// Pause after a proof or a proposal that failed.
+/// Backoff after a failed leadership check or proposal.
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// All timers, as a view has them.
 pub type TimerRows = OrdMap<Timer, Span>;
 
-/// What a view has of timers.
+/// The timers of one state view.
 #[derive(Debug, Clone, Default)]
 pub struct TimerSnapshot {
-    /// Up to where it holds everything: `raft::View::index`.
+    /// The view's index (`raft::View::index`).
     pub as_of: Index,
     /// [`crate::state::timers::Timers::rows`].
     pub rows: TimerRows,
-    /// [`crate::state::State::restored_at`]: all timers begin anew when it changes.
+    /// [`crate::state::State::restored_at`]: all timers restart when it changes.
     pub restored_at: Index,
 }
 
-/// What can happen.
+/// An input to the state machine.
 #[derive(Debug, Clone)]
 pub enum ExpiryInput {
     /// A view was published. An older one than was seen is ignored.
     Timers(TimerSnapshot),
-    /// A client renews.
+    /// A client renews a timer.
     Renew(Timer),
-    /// Whether this server leads was asked after [`ExpiryOutput::Prove`].
+    /// The result of [`ExpiryOutput::Prove`].
     Proof(LeaderProof),
-    /// What became of the last [`ExpiryOutput::Expire`]. If it was committed, the timers after it were told before.
+    /// The result of the last [`ExpiryOutput::Expire`]. If it committed, the resulting timers have already been
+    /// delivered.
     Proposed(ProposalResult),
 }
 
-/// Whether this server leads.
+/// The result of a leadership check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaderProof {
-    /// It led when it was asked, or later.
+    /// This server was the leader at or after the time of the request.
     Leads,
-    /// That could not be proven.
+    /// Leadership could not be confirmed.
     Unknown,
 }
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProposalResult {
     /// It was committed.
     Committed,
-    /// It certainly was not and will not be.
+    /// It was not committed and never will be.
     Refused,
-    /// It may be, some time.
+    /// It may have been committed, or may still be.
     Unknown,
 }
 
-/// What is to be done.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpiryOutput {
-    /// Find out whether this server leads, by a round to a quorum.
+    /// Confirm leadership with a quorum.
     Prove,
-    /// Have these ended in one entry.
+    /// Propose these expirations as one log entry.
     Expire(Vec<Expiry>),
 }
 
-/// What a client is told of a renewal.
+/// The result of a renewal, for the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RenewalResult {
     /// There is nothing to renew.
     Gone,
-    /// The key's time began anew.
+    /// The key's TTL was restarted.
     Key,
-    /// The session's did, if it has one.
+    /// The session's TTL, if any, was restarted.
     Session(Arc<Session>),
 }
 
-/// What becomes of a renewal.
+/// The outcome of renewing a timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
-    /// Its time began anew.
+    /// The timer was restarted.
     Renewed,
-    /// It is about to end, or may have: nobody knows yet.
+    /// Its expiration has been proposed and the outcome is not known yet.
     Undecided,
     /// There is no such timer.
     NoTimer,
 }
 
-/// How long things live.
+/// Scaling of TTLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lifetimes {
     /// A session's TTL is multiplied by this many thousandths.
@@ -119,19 +119,19 @@ struct RunningTimer {
     span: Span,
     /// On [`RunningClock`]'s time.
     due: Duration,
-    /// Where it stands in the queue: at `due`, or earlier since it was renewed.
+    /// Its key in the queue: `due`, or an earlier time if it was renewed since.
     queued: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum ExpiryPhase {
-    /// Waits until something is due, at the earliest then.
+    /// Waiting for a timer to be due, at least until this time.
     Idle(Instant),
-    /// Waits for a proof.
+    /// Waiting for a leadership check.
     Proving,
-    /// Waits for the fate of what was taken.
+    /// Waiting for the outcome of this proposal.
     Deciding(Vec<Expiry>),
-    /// Tries the same again then: it may be in the log already.
+    /// Retrying the same batch at this time, since it may already be in the log.
     Repeating(Instant, Vec<Expiry>),
 }
 
@@ -140,18 +140,18 @@ enum ExpiryPhase {
 pub struct ExpiryTimers {
     rules: Lifetimes,
     clock: RunningClock,
-    /// The newest.
+    /// The newest view's timers.
     snapshot: TimerSnapshot,
     running: BTreeMap<Timer, RunningTimer>,
     queue: BTreeSet<(Duration, Timer)>,
-    /// In the batch whose fate is not known.
+    /// Timers in the proposed batch whose outcome is unknown.
     doomed: BTreeSet<Timer>,
     phase: ExpiryPhase,
     output: Option<ExpiryOutput>,
 }
 
 impl ExpiryTimers {
-    /// A leader takes up its watch: what it is told of from now on has its whole time before it.
+    /// Creates the state for a new leader. Every timer starts with its full duration.
     pub fn new(rules: Lifetimes, now: Instant) -> ExpiryTimers {
         ExpiryTimers {
             rules,
@@ -165,14 +165,14 @@ impl ExpiryTimers {
         }
     }
 
-    /// Looks at the timers of a view, and renews one of them.
+    /// Applies `snapshot`, then renews `timer`.
     pub fn renew(&mut self, now: Instant, snapshot: TimerSnapshot, timer: &Timer) -> Renewal {
         self.tick(now);
         self.see(snapshot);
         self.restart_timer(timer)
     }
 
-    /// Looks at the timers of a view: how long one of them runs on at least. `None` if there is no such timer.
+    /// Applies `snapshot`, then returns the minimum time left on `timer`. `None` if there is no such timer.
     pub fn time_left(&mut self, now: Instant, snapshot: TimerSnapshot, timer: &Timer) -> Option<Duration> {
         self.tick(now);
         self.see(snapshot);
@@ -203,7 +203,7 @@ impl ExpiryTimers {
         let Some(running) = self.running.get(timer) else { return Renewal::NoTimer };
         let due = self.clock.time() + self.length(timer, running.span);
         if let Some(running) = self.running.get_mut(timer) {
-            // Later than where it stands: it is put right when its old place comes.
+            // The later deadline is requeued lazily, when the old one comes up.
             running.due = due;
         }
         Renewal::Renewed
@@ -216,8 +216,7 @@ impl ExpiryTimers {
         let old = std::mem::replace(&mut self.snapshot, snapshot);
         let rows = self.snapshot.rows.clone();
         if old.restored_at != self.snapshot.restored_at {
-            // Rows that are the same as before are of another past: clients of theirs may not have been heard for as
-            // long as they were away.
+            // After a restore even identical rows restart: their clients could not renew them while they were gone.
             self.running.clear();
             self.queue.clear();
             self.doomed.clear();
@@ -250,7 +249,7 @@ impl ExpiryTimers {
         }
     }
 
-    /// The first timer that is due by now. Those that were renewed since they were queued go back to where they belong.
+    /// The first timer that is due. Timers renewed since they were queued are requeued on the way.
     fn first_due(&mut self) -> Option<Timer> {
         let time = self.clock.time();
         while let Some((queued, timer)) = self.queue.first().cloned().filter(|(queued, _)| *queued <= time) {
@@ -265,7 +264,7 @@ impl ExpiryTimers {
         None
     }
 
-    /// Takes what is due for one entry.
+    /// Collects the due timers for one log entry.
     fn doom(&mut self) -> Vec<Expiry> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while !is_at_bound("expiry-batch", batch.len(), MAX_BATCH_SIZE, 1)
@@ -284,7 +283,7 @@ impl ExpiryTimers {
         batch
     }
 
-    /// Gives back what was taken: it is due, but can be renewed.
+    /// Returns a batch to the queue. Its timers are still due, but renewable again.
     fn spare(&mut self, batch: Vec<Expiry>) {
         for Expiry { timer, since: measured } in batch {
             let stands = self.snapshot.rows.get(&timer).copied().filter(|span| since(*span, self.snapshot.restored_at) == measured);
@@ -319,7 +318,7 @@ impl ExpiryTimers {
         let batch = std::mem::take(batch);
         match fate {
             ProposalResult::Committed => {
-                // Timers told before have left it already, but for those set anew.
+                // Expired timers were already removed by the new view, except those that were reset.
                 for expiry in &batch {
                     self.doomed.remove(&expiry.timer);
                 }
@@ -337,7 +336,7 @@ impl ExpiryTimers {
 }
 
 impl ExpiryTimers {
-    /// Does what it is time for.
+    /// Performs whatever is due.
     fn look(&mut self, now: Instant) {
         match &mut self.phase {
             ExpiryPhase::Idle(from) if *from <= now && !self.clock.is_settling(now) => {

@@ -56,7 +56,7 @@ impl World {
         TimerSnapshot { as_of: self.as_of, rows: self.rows.clone(), restored_at: self.restored_at }
     }
 
-    /// Other tables are put in place of all.
+    /// Simulates a snapshot restore.
     fn restore(&mut self, rows: TimerRows) {
         self.as_of += 1;
         (self.rows, self.restored_at) = (rows, self.as_of);
@@ -74,7 +74,7 @@ impl World {
         renewal
     }
 
-    /// Lets time pass with every deadline on the way handled, up to the first decision.
+    /// Advances time, handling every deadline, until the first output.
     fn pass(&mut self, time: Duration) -> Option<ExpiryOutput> {
         let until = self.now + time;
         loop {
@@ -93,12 +93,12 @@ impl World {
         }
     }
 
-    /// Lets the process stand still.
+    /// Simulates a process stall.
     fn freeze(&mut self, time: Duration) {
         self.now += time;
     }
 
-    /// Passes time until something is proven due and is to be ended.
+    /// Advances time and confirms leadership until a batch is proposed.
     fn expire(&mut self, time: Duration) -> Vec<Expiry> {
         assert_eq!(self.pass(time), Some(ExpiryOutput::Prove));
         self.input(ExpiryInput::Proof(LeaderProof::Leads));
@@ -202,8 +202,7 @@ fn time_in_which_the_process_stood_still_does_not_count() {
     world.set(session(1), millis(10_000));
     assert_eq!(world.pass(millis(19_500)), None);
     world.freeze(Duration::from_secs(3_600));
-    // Half a second was left when it froze; at the latest a second of the pause is counted, and then clients are heard
-    // first.
+    // Half a second was left at the stall. At most one second of it counts, and then renewals are read first.
     assert_eq!(world.pass(millis(999)), None);
     assert_eq!(world.renew(&session(1)), Renewal::Renewed);
     assert_eq!(world.pass(millis(19_999)), None);

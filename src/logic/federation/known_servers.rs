@@ -1,5 +1,5 @@
-//! The servers that were ever in the WAN pool and have not left it. Gossip forgets a failed member after 72 hours, but
-//! a link may be cut for longer.
+//! Persistent record of the WAN servers that have not left. Gossip reaps a failed member after 72 hours, but a link may
+//! be down for longer.
 
 use crate::gossip::{CLUSTER_TAG, ClustersByServer, Member, MemberStatus};
 use crate::logic::server_tags::ServerTags;
@@ -9,29 +9,29 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The tag of servers that take their ACLs from another datacenter.
+/// The tag of servers that replicate their ACLs from another datacenter.
 pub const SECONDARY_TAG: &str = "dc_secondary";
 /// Beyond this, the server that has been missing longest is forgotten.
 const MAX_SERVERS: usize = 1_024;
 
-/// A member of the WAN pool, as far as calls to it are concerned.
+/// A member of the WAN pool, as an RPC target.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WanServer {
     /// Its node ID.
     pub id: NodeId,
     /// Its datacenter.
     pub datacenter: Datacenter,
-    /// Where it takes calls.
+    /// Its RPC address.
     pub addr: SocketAddr,
-    /// Its cluster, once it knows it.
+    /// Its cluster ID, once it has one.
     pub cluster: Option<String>,
-    /// What gossip thinks.
+    /// Whether it is alive in gossip.
     pub is_alive: bool,
-    /// Whether it takes its ACLs from another datacenter.
+    /// Whether it replicates its ACLs from another datacenter.
     pub is_secondary: bool,
-    /// The newest level that it reads.
+    /// The newest format level that it supports.
     pub format: FormatLevel,
-    /// The round trip by coordinates.
+    /// Round-trip time estimated from network coordinates.
     pub distance: Option<Duration>,
 }
 
@@ -53,7 +53,7 @@ impl WanServer {
     }
 }
 
-/// What a server keeps on its disk about the WAN pool, as JSON.
+/// What a server persists about the WAN pool, as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct KnownServers {
     /// By node ID.
@@ -70,16 +70,16 @@ struct RememberedServer {
 }
 
 impl KnownServers {
-    /// Takes in the pool as it is at `now`. Servers of the datacenter `own` are found through its LAN pool instead.
+    /// Merges the current WAN members. Servers of the datacenter `own` are skipped: the LAN pool finds them.
     pub fn learn(&mut self, now: Timestamp, members: &[Member], own: &Datacenter) {
         self.servers.values_mut().for_each(|server| _ = server.missing_since.get_or_insert(now));
         members.iter().filter(|member| member.status == MemberStatus::Left).for_each(|member| _ = self.forget(member.name().as_str()));
         let mut servers: Vec<_> = members.iter().filter_map(|member| Some((member, WanServer::of(member, None)?))).collect();
-        // One with a cluster keeps out those without.
+        // A server with a cluster ID takes precedence over those without.
         servers.sort_by_key(|(_, server)| server.cluster.is_none());
         for (member, server) in servers.into_iter().filter(|(_, server)| server.datacenter != *own) {
             let (id, name) = (server.id.to_string(), member.name().clone());
-            // After a restart a server names its cluster only once it has applied its log.
+            // After a restart a server advertises its cluster only once it has applied its log.
             let cluster = server.cluster.or_else(|| self.servers.get(&id)?.cluster.clone());
             let mut holders = self.servers.values().filter(|old| old.datacenter == server.datacenter && old.cluster.is_some()).peekable();
             if holders.peek().is_none() || cluster.is_some() && holders.any(|old| old.cluster == cluster) {
@@ -101,29 +101,29 @@ impl KnownServers {
         self.servers.values().find(|server| server.name == *name)
     }
 
-    /// Whether this member is of the cluster that holds its datacenter's name. No other is ever called.
+    /// Whether this server belongs to the cluster that owns its datacenter's name. No other is sent RPCs.
     pub fn has(&self, server: &WanServer) -> bool {
         self.servers.contains_key(&server.id.to_string())
     }
 
-    /// Their clusters, as far as they have named them.
+    /// The cluster ID of each server that has advertised one.
     pub fn clusters(&self) -> ClustersByServer {
         self.servers.values().filter_map(|server| Some((server.name.clone(), server.cluster.clone()?))).collect()
     }
 
-    /// Whether there was a server of this name.
+    /// Removes a server. Returns whether it was known.
     pub fn forget(&mut self, name: &str) -> bool {
         let before = self.servers.len();
         self.servers.retain(|_, server| server.name.as_str() != name);
         self.servers.len() < before
     }
 
-    /// Where those gossiped last who are not alive in the pool.
+    /// The last gossip addresses of the servers that are not alive in the pool.
     pub fn missing(&self) -> Vec<SocketAddr> {
         self.servers.values().filter(|server| server.missing_since.is_some()).map(|server| server.gossip).collect()
     }
 
-    /// Their datacenters, each with the time since which all its servers are missing.
+    /// The known datacenters, each with the time since which all its servers have been missing, if so.
     pub fn datacenters(&self) -> BTreeMap<Datacenter, Option<Timestamp>> {
         let mut found = BTreeMap::new();
         for server in self.servers.values() {

@@ -1,4 +1,4 @@
-//! Other datacenters, without input or output: which servers they have, whom to ask, and how their answers are shown.
+//! Sans-IO logic for WAN federation: remote servers, routing and address translation.
 
 mod known_servers;
 mod routes;

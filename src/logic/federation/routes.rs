@@ -1,11 +1,11 @@
-//! In which order the servers of another datacenter are asked, and when they are pinged.
+//! Server selection and health checking for remote datacenters.
 //!
-//! Gossip and coordinates only set the order. Whether a server is up is decided by our own calls: gossip takes a minute
-//! to notice a frozen one, and calls a server alive that only others can reach.
+//! Gossip and coordinates only set the order of preference. Our own RPCs decide whether a server is up: gossip takes a
+//! minute to detect a frozen one, and reports a server alive that only others can reach.
 //!
-//! Example: all three servers of dc2 freeze. A read goes to the first. After 100 ms it is *slow*: the second is asked
-//! too, and all are pinged. When each connection has been silent for too long, all have *failed*, and requests fail at
-//! once until a ping is answered.
+//! Example: all three servers of dc2 freeze. A read goes to the first. After 100 ms it is *slow*: the read is hedged to
+//! the second, and all are pinged. Once every connection has timed out, all have *failed*, and requests fail fast until
+//! a ping succeeds.
 
 use super::WanServer;
 use crate::model::simulation::is_planted;
@@ -16,30 +16,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A write goes only to a server that answered so lately.
+/// A write is sent only to a server that responded this recently.
 const FRESH: Duration = Duration::from_secs(1);
-/// Between pings to a server that has failed.
+/// Ping interval for a failed server.
 const PING_FAILED: Duration = Duration::from_secs(1);
-/// Between pings to any other. They keep its connection open and its round trip known.
+/// Ping interval for other servers, to keep the connection open and the round-trip time current.
 const PING_IDLE: Duration = Duration::from_secs(60);
-/// A call is slow after its round trip and this, but not before [`SLOW_AT_LEAST`].
+/// An RPC is slow after the round-trip time plus this, but not before [`SLOW_AT_LEAST`].
 const SLOW_MARGIN: Duration = Duration::from_millis(40);
 const SLOW_AT_LEAST: Duration = Duration::from_millis(100);
-/// So many answers pay for one read that is sent to a second server.
+/// Responses needed to earn one hedged read.
 const ANSWERS_PER_HEDGE: u32 = 20;
-/// So many such reads may be sent before they are paid for.
+/// Burst allowance of hedged reads.
 const HEDGES_AHEAD: u32 = 100;
 
-/// The other datacenters as one server finds them.
+/// One server's routing table for the other datacenters.
 #[derive(Debug, Default)]
 pub struct DatacenterRoutes(BTreeMap<String, RemoteDatacenter>);
 
 #[derive(Debug, Default)]
 struct RemoteDatacenter {
-    /// None if gossip has forgotten them all.
+    /// Empty if gossip has reaped them all.
     servers: Vec<RemoteServer>,
     has_two_clusters: bool,
-    /// Since when no server answers, and what the last attempt met.
+    /// Since when all servers have been down, and the last error.
     down: Option<(Timestamp, String)>,
     hedge_debt: u32,
 }
@@ -62,48 +62,48 @@ struct CallRecord {
     is_pinged: bool,
 }
 
-/// What a server said of itself in its last answer to a ping. The best comes first.
+/// A server's Raft role according to its last ping response, in order of preference.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServerStanding {
-    /// It leads, and saves most requests a hop.
+    /// The leader, which saves most requests a hop.
     Leads,
     /// It knows a leader.
     Follows,
-    /// It knows none, or has not said.
+    /// It knows no leader, or has not responded.
     #[default]
     Leaderless,
 }
 
-/// The server to ask next.
+/// The server to try next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RouteChoice {
-    /// Where it takes calls.
+    /// Its RPC address.
     pub addr: SocketAddr,
-    /// The newest level that it reads.
+    /// The newest format level that it supports.
     pub format: FormatLevel,
     /// Whether it may be sent a write without a ping.
     pub is_fresh: bool,
-    /// When a call to it is slow.
+    /// Time after which an RPC to it counts as slow.
     pub slow_after: Duration,
 }
 
-/// Why there is no server to ask.
+/// Why no server can be chosen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoRoute {
     /// No such datacenter.
     Unknown,
-    /// All its servers have failed: since when, and how the last one did.
+    /// All its servers have failed: since when, and the last error.
     Down(Timestamp, String),
-    /// Two living clusters have its name, so any answer might be the wrong one's.
+    /// Two live clusters use its name, so a response could come from the wrong one.
     TwoClusters,
-    /// All servers that are up were passed over.
+    /// All live servers were excluded.
     AllTried,
 }
 
-/// Another datacenter.
+/// A remote datacenter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownDatacenter {
-    /// Its name.
+    /// The datacenter's name.
     pub name: String,
     /// Whether the WAN pool still has a server of it.
     pub is_listed: bool,
@@ -112,8 +112,8 @@ pub struct KnownDatacenter {
 }
 
 impl DatacenterRoutes {
-    /// Takes in the servers of the other datacenters. `known` names those too that gossip has forgotten, with the time
-    /// since which they are missing.
+    /// Updates the remote servers. `known` also includes datacenters that gossip has reaped, with the time since which
+    /// they are missing.
     pub fn learn(&mut self, wall: Timestamp, members: &[WanServer], known: &BTreeMap<Datacenter, Option<Timestamp>>) {
         let mut before = std::mem::take(&mut self.0);
         for (name, missing_since) in known {
@@ -143,7 +143,7 @@ impl DatacenterRoutes {
         })
     }
 
-    /// A server answered, be it with a refusal. Says whether its datacenter is back.
+    /// Records a response, even an error. Returns whether the datacenter has recovered.
     pub fn answered(&mut self, now: Instant, datacenter: &str, addr: SocketAddr) -> bool {
         let Some(found) = self.0.get_mut(datacenter) else { return false };
         let Some(calls) = found.calls_of(addr) else { return false };
@@ -152,7 +152,8 @@ impl DatacenterRoutes {
         found.down.take().is_some()
     }
 
-    /// A server could not be reached, or fell silent. Says whether that is news; then all are pinged.
+    /// Records a connection failure or timeout. Returns whether the server was up until now, in which case all are
+    /// pinged.
     pub fn failed(&mut self, (now, wall): (Instant, Timestamp), datacenter: &str, addr: SocketAddr, why: &str) -> bool {
         let Some(found) = self.0.get_mut(datacenter) else { return false };
         let is_change = found.calls_of(addr).is_some_and(|calls| !std::mem::replace(&mut calls.has_failed, true));
@@ -163,13 +164,13 @@ impl DatacenterRoutes {
         is_change
     }
 
-    /// Whether calls that are under way to this server should be given up.
+    /// Whether in-flight RPCs to this server should be abandoned.
     pub fn has_failed(&self, datacenter: &str, addr: SocketAddr) -> bool {
         let mut servers = self.0.get(datacenter).into_iter().flat_map(|found| &found.servers);
         servers.any(|server| server.member.addr == addr && server.calls.has_failed)
     }
 
-    /// A call that was sent at `sent` is slow. The server goes last, unless it answered another one since. All are
+    /// Records that an RPC sent at `sent` is slow. The server is ranked last unless it has responded since. All are
     /// pinged.
     pub fn slow(&mut self, sent: Instant, datacenter: &str, addr: SocketAddr) {
         if let Some(calls) = self.0.get_mut(datacenter).and_then(|found| found.calls_of(addr)).filter(|calls| calls.answered <= Some(sent))
@@ -179,8 +180,8 @@ impl DatacenterRoutes {
         self.ping_all(datacenter, Duration::ZERO);
     }
 
-    /// Has all servers pinged that were not within `interval`, so that a whole datacenter is found frozen in the time
-    /// that it takes for one server.
+    /// Schedules pings to all servers not pinged within `interval`, so that a frozen datacenter is detected as fast as
+    /// one server.
     pub fn ping_all(&mut self, datacenter: &str, interval: Duration) {
         let servers = self.0.get_mut(datacenter).into_iter().flat_map(|found| &mut found.servers);
         for RemoteServer { calls, .. } in servers.filter(|server| !server.calls.has_failed) {
@@ -188,7 +189,7 @@ impl DatacenterRoutes {
         }
     }
 
-    /// A server has said that it has no leader. All are pinged. Says whether another had one when it last answered.
+    /// Records that a server has no leader, and pings all. Returns whether another server had one at its last response.
     pub fn leaderless(&mut self, datacenter: &str, addr: SocketAddr) -> bool {
         self.ping_all(datacenter, PING_FAILED);
         let Some(found) = self.0.get_mut(datacenter) else { return false };
@@ -196,13 +197,13 @@ impl DatacenterRoutes {
         found.servers.iter().any(|server| !server.calls.has_failed && server.calls.standing != ServerStanding::Leaderless)
     }
 
-    /// Whether a slow read may be sent to a second server. An overloaded datacenter must not get everything twice.
+    /// Whether the budget allows hedging a slow read. An overloaded datacenter must not get everything twice.
     pub fn take_hedge(&mut self, datacenter: &str) -> bool {
         let found = self.0.get_mut(datacenter).filter(|found| found.hedge_debt <= (HEDGES_AHEAD - 1) * ANSWERS_PER_HEDGE);
         found.map(|found| found.hedge_debt += ANSWERS_PER_HEDGE).is_some()
     }
 
-    /// The servers to ping now. Each stays out until [`DatacenterRoutes::pinged`].
+    /// The servers to ping now. None is returned again before [`DatacenterRoutes::pinged`].
     pub fn take_due_pings(&mut self, now: Instant) -> Vec<WanServer> {
         let servers = self.0.values_mut().flat_map(|datacenter| &mut datacenter.servers);
         let due = servers.filter(|server| !server.calls.is_pinged && server.calls.next_ping <= now);
@@ -219,21 +220,21 @@ impl DatacenterRoutes {
         calls.filter(|calls| !calls.is_pinged).map(|calls| calls.next_ping).min()
     }
 
-    /// A ping that was sent at `sent` is over, with what the server said if it answered.
+    /// Records the end of a ping sent at `sent`. `standing` is `None` if it failed.
     pub fn pinged(&mut self, now: Instant, sent: Instant, server: &WanServer, standing: Option<ServerStanding>) {
         let Some(calls) = self.0.get_mut(server.datacenter.as_str()).and_then(|found| found.calls_of(server.addr)) else { return };
         calls.is_pinged = false;
         calls.next_ping = match standing {
-            // A first or a late one may have paid for a connection. Taken at its word, it would put off finding a cut.
+            // A first or late ping may include connection setup. Using its time would delay detecting a partition.
             Some(_) if calls.round_trip.is_none_or(|known| now.since(sent) > known + SLOW_MARGIN) => now,
-            // One that was asked for meanwhile stays due: this answer may have left before the trouble began.
+            // A ping requested meanwhile stays due: this response may predate the trouble.
             Some(ServerStanding::Leads | ServerStanding::Follows) if !calls.has_failed => calls.next_ping,
             Some(_) => calls.next_ping.min(sent + PING_FAILED),
             None if is_planted("no-pings") => sent + PING_IDLE * 60,
             None => sent + PING_FAILED,
         };
         if let Some(standing) = standing {
-            // A round trip is often measured too long and never too short, so it falls at once and rises slowly.
+            // Samples often overestimate and never underestimate, so the estimate falls immediately and rises slowly.
             let took = now.since(sent);
             (calls.standing, calls.round_trip) = (standing, Some(calls.round_trip.map_or(took, |old| took.min(old + old / 8 + took / 64))));
         }
@@ -255,7 +256,7 @@ impl DatacenterRoutes {
         all.into_iter().map(known).collect()
     }
 
-    /// Whether a server of `datacenter` takes its ACLs from yet another one.
+    /// Whether a server of `datacenter` replicates its ACLs from another datacenter.
     pub fn is_secondary(&self, datacenter: &str) -> bool {
         self.0
             .get(datacenter)
@@ -269,14 +270,14 @@ impl RemoteDatacenter {
             members.clone().filter(|member| member.is_alive).filter_map(|member| member.cluster.as_ref()).collect();
         self.has_two_clusters = living.len() > 1;
         let before = std::mem::take(&mut self.servers);
-        // A server that names no cluster beside one that does is new, or of another cluster.
+        // If other servers advertise a cluster ID, one without is new or belongs to another cluster.
         let cluster = living.first().copied().or_else(|| members.clone().find_map(|member| member.cluster.as_ref()));
         let mut members: Vec<_> = members.filter(|member| member.cluster.as_ref() == cluster).collect();
         members.sort_by_key(|member| (member.addr, !member.is_alive));
         members.dedup_by_key(|member| member.addr);
         for member in members {
             let calls = before.iter().find(|server| server.member.addr == member.addr).map(|server| server.calls);
-            // Gossip may bring back a server that it had forgotten. That is no sign of life.
+            // Gossip may relearn a server that it had reaped. That does not mean that it is up.
             let calls = calls.unwrap_or(CallRecord { has_failed: self.down.is_some(), ..CallRecord::default() });
             self.servers.push(RemoteServer { member: member.clone(), calls });
         }
@@ -299,7 +300,7 @@ impl RemoteServer {
     }
 }
 
-/// The datacenters that `query` falls back on: the nearest, then the listed ones. Unknown names are left out.
+/// The datacenters that `query` fails over to: the nearest, then the listed ones. Unknown names are left out.
 pub fn failover_order<'a>(query: &ServiceQuery, nearest_first: &'a [KnownDatacenter]) -> Vec<&'a str> {
     let known = || nearest_first.iter().map(|datacenter| datacenter.name.as_str());
     let listed = query.datacenters.iter().filter_map(|name| known().find(|known| known == name));

@@ -1,4 +1,4 @@
-//! `translate_wan_addrs`: rows of another datacenter with the addresses by which it is reached from outside.
+//! `translate_wan_addrs`: rewrites results from another datacenter to use WAN addresses.
 
 use crate::logic::query::{Instance, Rows};
 use crate::state::nodes::Node;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 const WAN: &str = "wan";
 
-/// Puts the tagged address `wan` in place of the address of each node and instance that has one.
+/// Replaces the address of each node and instance with its `wan` tagged address, if any.
 pub fn translate(rows: &mut Rows) {
     match rows {
         Rows::Nodes(nodes) => nodes.iter_mut().for_each(translate_node),
@@ -19,7 +19,7 @@ pub fn translate(rows: &mut Rows) {
     }
 }
 
-/// The same for instances.
+/// Like [`translate`], for a list of instances.
 pub fn translate_instances(instances: &mut [Instance]) {
     for instance in instances {
         translate_node(&mut instance.node);
@@ -27,8 +27,8 @@ pub fn translate_instances(instances: &mut [Instance]) {
     }
 }
 
-/// The same, and an instance without an address gets its node's. An SRV record then names that address: the node's name
-/// might be resolved by an agent that does not translate.
+/// Like [`translate`], but an instance without an address also gets its node's. SRV records then point at that address,
+/// since an agent that does not translate might resolve the node's name.
 pub fn translate_for_dns(rows: &mut Rows) {
     change_instances(rows, |instances| {
         for Instance { node, service, .. } in instances.iter_mut().filter(|instance| instance.service.address().is_empty()) {

@@ -1,4 +1,4 @@
-//! Checks that stand as another service or node does.
+//! Alias checks, which mirror the health of another service or node.
 
 use super::effects::Effects;
 use super::registry::Local;
@@ -11,15 +11,15 @@ use imbl::OrdMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What an alias check follows.
+/// The target of an alias check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AliasTarget {
-    /// A service of this agent, or its node if the id is empty. The registry tells the machine of checks by itself.
+    /// A local service, or the local node. The registry itself reports its health to the check runner.
     Here {
-        /// Its id.
+        /// The service's ID; empty for the node.
         service: Arc<str>,
     },
-    /// Of another node: somebody must ask the catalog.
+    /// A target on another node, which must be read from the catalog.
     Elsewhere {
         /// The node's name.
         node: String,
@@ -28,7 +28,7 @@ pub enum AliasTarget {
     },
 }
 
-/// What a check on `node` follows, if it is an alias.
+/// The target of a check on `node`, if it is an alias.
 pub fn alias_target(probe: &Probe, node: &NodeName) -> Option<AliasTarget> {
     let Probe::Alias { node: of, service } = probe else { return None };
     let here = of.is_empty() || of.to_lowercase() == node.as_str().to_lowercase();
@@ -38,9 +38,8 @@ pub fn alias_target(probe: &Probe, node: &NodeName) -> Option<AliasTarget> {
     })
 }
 
-/// How a service of another node stands, or that node if `service` is empty, by what the catalog has of the node.
-/// `instances` are the ids of its services. The `serfHealth` check counts, so what is on a node that failed is
-/// critical.
+/// The health of a remote service, or of its node if `service` is empty, from the node's catalog rows. `instances` are
+/// the IDs of its services. `serfHealth` counts, so anything on a failed node is critical.
 pub fn verdict_of_rows<'a>(node: &str, service: &str, instances: impl IntoIterator<Item = &'a str>, checks: &[Arc<Check>]) -> CheckResult {
     if !service.is_empty() && !instances.into_iter().any(|id| id == service) {
         return missing(node, service);
@@ -50,7 +49,7 @@ pub fn verdict_of_rows<'a>(node: &str, service: &str, instances: impl IntoIterat
     worst(checks.iter().filter(concerns).map(|check| (stands(check), check.name(), check.output())))
 }
 
-/// The verdict over what a target's checks say: the first of the worst.
+/// The result of the first check with the worst status.
 fn worst<'a>(checks: impl Iterator<Item = (CheckStatus, &'a str, &'a str)>) -> CheckResult {
     let worst = checks.reduce(|a, b| if b.0 > a.0 { b } else { a });
     let (status, output) = match worst {
@@ -66,7 +65,7 @@ fn missing(node: &str, service: &str) -> CheckResult {
 }
 
 impl Local {
-    /// The service of this agent that a check follows; empty for the node.
+    /// The local service that a check aliases; empty for the node.
     pub(super) fn followed(&self, definition: &CheckDefinition) -> Option<Arc<str>> {
         match alias_target(&definition.probe, &self.settings.node)? {
             AliasTarget::Here { service } => Some(service),
@@ -74,8 +73,7 @@ impl Local {
         }
     }
 
-    /// Something about the checks of a service changed, or of the node if the id is empty: tells every alias check that
-    /// may now stand otherwise.
+    /// Re-evaluates the aliases affected by a change to the checks of `service`, or of the node if it is empty.
     pub(super) fn retarget(&self, service: &str, effects: &mut Effects) {
         if self.aliases.is_empty() {
             return;
@@ -83,7 +81,7 @@ impl Local {
         let mut seen: BTreeSet<Arc<str>> = BTreeSet::new();
         let mut changed: Vec<Arc<str>> = vec![service.into()];
         while let Some(service) = changed.pop() {
-            // What concerns the node concerns every service on it.
+            // A node check affects every service on the node.
             let targets: Vec<&Arc<str>> = if service.is_empty() { self.aliases.keys().collect() } else { vec![&service] };
             for alias in targets.into_iter().filter_map(|target| self.aliases.get(target)).flatten() {
                 if seen.insert(alias.clone()) {
@@ -94,7 +92,7 @@ impl Local {
         }
     }
 
-    /// Tells an alias check how its target stands; not one of another node.
+    /// Reports a local target's health to its alias check. Remote targets are skipped.
     pub(super) fn target(&self, alias: &Arc<str>, effects: &mut Effects) {
         let Some(check) = self.view.checks.get(alias) else { return };
         if let Some(target) = self.followed(&check.definition) {
@@ -103,19 +101,19 @@ impl Local {
         }
     }
 
-    /// The token by which an alias check is judged; `None` if it sees everything.
+    /// The token that authorizes an alias check; `None` if it is unrestricted.
     fn token_of(&self, alias: &LocalCheck) -> Option<Option<Secret>> {
         let service = self.view.services.get(alias.definition.service_id.as_str()).filter(|_| alias.embedding == Embedding::InService);
         let token = || Secret::given(&alias.definition.token).or_else(|| Secret::given(&service?.token));
         (alias.origin == RegistrationOrigin::Api).then(token)
     }
 
-    /// The tokens whose rights [`authorize_aliases`](Local::authorize_aliases) needs.
+    /// The tokens whose permissions [`authorize_aliases`](Local::authorize_aliases) needs.
     pub fn alias_tokens(&self) -> BTreeSet<Option<Secret>> {
         self.aliases.values().flatten().filter_map(|alias| self.token_of(self.view.checks.get(alias)?)).collect()
     }
 
-    /// Takes the newest rights of those tokens. A target may come, and a token change, long after the registration.
+    /// Applies the current permissions of those tokens. Targets and tokens can change long after registration.
     pub fn authorize_aliases(&mut self, has_acls: bool, rights: OrdMap<Option<Secret>, Rights>) -> Effects {
         let (mut effects, known) = (Effects::default(), &self.alias_rights);
         let is_known = |(token, rights): (&Option<Secret>, &Rights)| known.get(token).is_some_and(|known| known.is_same_as(rights));
@@ -126,11 +124,11 @@ impl Local {
         effects
     }
 
-    /// How a target stands: as the worst of the checks that are found through it. An alias among them stands for what
-    /// it follows itself, so that two that follow each other do not keep each other critical.
+    /// A target's health: the worst of all checks reachable from it. Aliases are resolved to their own targets, so that
+    /// a cycle cannot keep itself critical.
     ///
-    /// A target that the alias's token may not read counts as missing. Other hidden checks count without their name and
-    /// output. So do all while the token's rights are not known: an outage must not make a service critical.
+    /// A target that the alias's token may not read counts as missing. Other hidden checks count, but without name and
+    /// output. So do all checks while the token is unresolved: an ACL outage must not make a service critical.
     fn verdict_of(&self, alias: &str, target: &Arc<str>) -> CheckResult {
         let token = self.view.checks.get(alias).and_then(|alias| self.token_of(alias)).filter(|_| self.settings.has_acls);
         let rights = token.map_or(Some(&Rights::UNRESTRICTED), |token| self.alias_rights.get(&token));

@@ -1,4 +1,4 @@
-//! Nobody answers.
+//! Unreachable servers.
 
 use super::world::{Servers, World, secs};
 use crate::logic::antientropy::{FOUND_STAGGER, RETRY_INTERVAL, SyncInput};

@@ -1,4 +1,4 @@
-//! What changes here is written there at once.
+//! Local changes are written to the catalog immediately.
 
 use super::world::{Servers, World, secs, tagged};
 use crate::logic::antientropy::{CONFIRMED, MAX_CHECKS_OF_A_WRITE, MAX_UNDER_WAY, SyncInput, SyncOutput, WriteOutcome};

@@ -1,4 +1,4 @@
-//! Writes that were given up and arrive all the same.
+//! Abandoned writes that arrive late.
 
 use super::world::{Servers, World, secs};
 use crate::logic::antientropy::{RETRY_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
@@ -14,7 +14,7 @@ fn orders(world: &World) -> Vec<(WriteOrder, CatalogCommand)> {
     world.heard.iter().filter_map(write).collect()
 }
 
-/// One with a service whose check passes; what it said until then is forgotten.
+/// A world with one passing service, and its recorded outputs cleared.
 fn passing() -> World {
     let mut world = World::settled();
     world.register_with("web", &["c1"]);
@@ -23,7 +23,7 @@ fn passing() -> World {
     world
 }
 
-/// The servers vanish while `change` is told; what was told then.
+/// Makes the servers unreachable during `change`, and returns the write that was lost.
 fn cut_off(world: &mut World, change: impl FnOnce(&mut World)) -> (WriteOrder, CatalogCommand) {
     world.servers = Servers::Fail;
     change(world);

@@ -1,4 +1,4 @@
-//! The machine, stepped.
+//! Tests that step the anti-entropy state machine.
 
 mod failing;
 mod following;

@@ -1,5 +1,4 @@
-//! A catalog that loses writes, does them late or twice, and whose rows are removed by hand: once it is quiet, it holds
-//! what is registered here.
+//! The catalog converges to the local registrations despite lost, late and duplicate writes and manual removals.
 
 use super::world::{Catalog, Servers, World, local_check, secs, tagged};
 use crate::logic::antientropy::{FULL_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
@@ -26,7 +25,7 @@ enum Step {
     Wipe(usize),
     /// The node is removed by hand.
     Remove,
-    /// A write that was given up arrives.
+    /// An abandoned write arrives.
     Arrive(usize),
     Found,
 }
@@ -34,11 +33,11 @@ enum Step {
 #[derive(Debug, Clone, Copy)]
 enum Fate {
     Works,
-    /// Has no effect, and nobody knows.
+    /// Not applied; no response.
     Lost,
-    /// Takes effect, and nobody knows.
+    /// Applied; no response.
     Unheard,
-    /// Nobody knows, and it takes effect later.
+    /// No response; applied later.
     Late,
     Twice,
     Refused,
@@ -142,7 +141,7 @@ impl Hanging {
         }
     }
 
-    /// The network calms down, and everything is well.
+    /// Ends the faults and checks convergence.
     fn quieten(&mut self) {
         while self.answered < self.world.heard.len() {
             self.answer(Fate::Works);
@@ -163,11 +162,11 @@ proptest! {
             hanging.step(step);
         }
         hanging.quieten();
-        // What a check says beside its status may wait for longer.
+        // Output-only changes may be deferred for longer.
         hanging.world.run_for(secs(90) + FULL_INTERVAL * 2);
         let mut world = hanging.world;
         prop_assert_eq!(&world.catalog, &world.wanted());
-        // Whatever still lies about somewhere comes too late.
+        // Writes that are still in flight must now be rejected.
         let quiet = world.catalog.clone();
         for (order, command) in hanging.late {
             world.catalog.take(&order, &command);

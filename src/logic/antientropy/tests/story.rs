@@ -1,4 +1,4 @@
-//! One small story in full: an agent meets its catalog, loses it, goes on, and is understood in the end.
+//! A full trace: an agent syncs, loses its servers, keeps changing and finally converges.
 
 use super::world::{Servers, World, secs};
 use crate::logic::antientropy::{SyncInput, SyncOutput};

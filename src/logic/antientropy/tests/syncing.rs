@@ -1,4 +1,4 @@
-//! Everything is compared now and then.
+//! Periodic full syncs.
 
 use super::world::{Servers, World, node, secs, tagged};
 use crate::logic::antientropy::{CONSUL_SERVICE, FOUND_STAGGER, FULL_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
@@ -163,7 +163,7 @@ fn an_answer_to_an_earlier_fetch_is_nothing() {
     assert_eq!((world.machine.status().full, world.machine.status().failed), (1, 0));
 }
 
-/// Whoever takes a dead node's place may come before the leader has freed its name.
+/// A node that replaces a dead one may register before the leader has freed the name.
 #[test]
 fn a_name_that_is_refused_is_tried_again_within_seconds_and_then_ever_less_often() {
     let mut world = World::new();

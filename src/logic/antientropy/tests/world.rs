@@ -1,4 +1,4 @@
-//! An agent, a catalog, and a driver that is always on time.
+//! An agent, a model catalog, and a driver that fires timers on time.
 
 use crate::logic::antientropy::{AntiEntropy, FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, node_spec};
 use crate::logic::local::{Embedding, RegistrationOrigin};
@@ -22,18 +22,18 @@ pub fn node() -> NodeSpec {
     node_spec(NodeId::from_u128(1), NodeName::parse("n1").unwrap(), ip, ip, BTreeMap::new())
 }
 
-/// What the catalog holds of the node, as simply as possible.
+/// A minimal model of the node's catalog rows.
 #[derive(Debug, Default, Clone)]
 pub struct Catalog {
     pub node: Option<NodeSpec>,
     pub services: BTreeMap<String, ServiceSpec>,
     pub checks: BTreeMap<String, CheckSpec>,
-    /// The writes that were taken, oldest first.
+    /// Accepted writes, oldest first.
     pub taken: Vec<WriteOrder>,
 }
 
 impl PartialEq for Catalog {
-    /// Whether the rows are the same, however they came.
+    /// Compares only the rows.
     fn eq(&self, other: &Catalog) -> bool {
         (&self.node, &self.services, &self.checks) == (&other.node, &other.services, &other.checks)
     }
@@ -45,7 +45,7 @@ impl Catalog {
         self.refuse_superseded(order).map_or_else(|superseded| superseded, |()| self.apply(command))
     }
 
-    /// A write is superseded by one that was taken, is newer and did not wait for it; each is taken once.
+    /// A write is superseded by an accepted newer one that did not list it as open. Each is accepted once.
     pub fn refuse_superseded(&mut self, order: &WriteOrder) -> Result<(), WriteOutcome> {
         let place = |order: &WriteOrder| (order.life, order.number);
         let supersedes = |taken: &WriteOrder| {
@@ -59,7 +59,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Somebody removes the node with all that belongs to it, and supersedes what was sent before.
+    /// Removes the node with all its rows, and fences off earlier writes.
     pub fn remove_node(&mut self) {
         let mut taken = std::mem::take(&mut self.taken);
         let last = taken.iter().max_by_key(|taken| taken.life).cloned();
@@ -115,9 +115,9 @@ pub struct World {
     pub now: Instant,
     pub view: LocalView,
     pub catalog: Catalog,
-    /// What becomes of requests: answered at once, or not at all.
+    /// Whether requests are answered immediately or not at all.
     pub servers: Servers,
-    /// Everything decided, and when.
+    /// All outputs, with their times.
     pub heard: Vec<(Instant, SyncOutput)>,
 }
 
@@ -125,7 +125,7 @@ pub struct World {
 pub enum Servers {
     Answer,
     Fail,
-    /// Requests stay under way until a test ends them.
+    /// Requests stay in flight until a test completes them.
     Hang,
 }
 
@@ -142,7 +142,7 @@ impl World {
         World::begun(1, check_update_interval, seed)
     }
 
-    /// One whose agent lives for the `life`th time.
+    /// A world whose agent has the restart counter `life`.
     pub fn begun(life: u64, check_update_interval: Duration, seed: u64) -> World {
         let now = Instant::ZERO + secs(1000);
         let machine = AntiEntropy::new(now, SyncSetup { id: NodeId::from_u128(1), life, node: node(), check_update_interval, seed });
@@ -150,7 +150,7 @@ impl World {
         World { machine, now, view, catalog, servers: Servers::Answer, heard: Vec::new() }
     }
 
-    /// One that has synced, and has its node in the catalog.
+    /// A world whose node is already synced to the catalog.
     pub fn settled() -> World {
         let mut world = World::new();
         world.run_for(Duration::ZERO);
@@ -187,7 +187,7 @@ impl World {
         }
     }
 
-    /// Handles what falls due on the way, on time.
+    /// Advances time, firing each timer when it is due.
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(deadline) = self.machine.poll_timeout().filter(|deadline| deadline.at <= end) {

@@ -1,4 +1,4 @@
-//! Who votes when servers fail and others come in their place.
+//! Voter changes when servers fail and are replaced.
 
 use super::{FRESH, Leader, STABLE, id};
 use crate::gossip::MemberStatus;
@@ -108,6 +108,6 @@ fn on_the_minoritys_side_nobody_gets_or_loses_a_vote() {
     leader.dies(3);
     leader.dies(4);
     leader.look();
-    // Servers 1, 2 and 5 would be three of four, but 1 and 2 cannot decide that.
+    // Servers 1, 2 and 5 would be three of four, but 1 and 2 cannot commit that.
     assert_eq!((leader.after(STABLE), leader.after(UNKNOWN_GRACE)), (None, None));
 }
