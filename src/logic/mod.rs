@@ -1,4 +1,4 @@
-//! Floor 3: the agent as pure composition: what a question reads from a view, and what a leader owes.
+//! Layer 3: the agent's sans-IO logic: queries on state views, local registrations and the leader's duties.
 
 pub mod access;
 pub mod antientropy;

@@ -1,4 +1,4 @@
-//! Which instance a proxy gives a connection to, and what it says first.
+//! The proxy's load balancing and PROXY protocol headers.
 
 use crate::config::{ListenAddress, ProxyProtocol, ProxySettings};
 use crate::model::{CatalogStatus, CheckStatus, Weights};
@@ -19,9 +19,9 @@ pub enum UpstreamAddress {
 /// An instance as the catalog lists it.
 #[derive(Debug, Clone)]
 pub struct ProxiedInstance {
-    /// Its node.
+    /// The node's name.
     pub node: String,
-    /// Its ID there.
+    /// The instance's ID on that node.
     pub id: String,
     /// Its address, or else its node's.
     pub host: String,
@@ -31,7 +31,7 @@ pub struct ProxiedInstance {
     pub socket_path: String,
     /// The worst of its checks and its node's.
     pub status: CheckStatus,
-    /// Its weights.
+    /// Load-balancing weights.
     pub weights: Weights,
 }
 
@@ -40,23 +40,23 @@ pub struct ProxiedInstance {
 pub struct Upstream {
     /// Its node and its ID: `n1/db`.
     pub name: String,
-    /// Where.
+    /// The address to dial.
     pub address: UpstreamAddress,
-    /// Critical also for a warning, if the proxy takes only passing instances.
+    /// A warning counts as critical if the proxy uses only passing instances.
     pub status: CheckStatus,
     weight: u64,
-    /// With `near`, the place of its node among the nodes, the nearest first.
+    /// With `near`, the rank of its node by distance, nearest first.
     distance: usize,
 }
 
-/// An instance, and how a proxy has fared with it.
+/// An instance with its current load.
 #[derive(Debug, Clone, Copy)]
 pub struct UpstreamLoad<'a> {
     /// The instance.
     pub upstream: &'a Upstream,
-    /// Its connections, with those that are being dialled.
+    /// Open connections, including those being dialed.
     pub open: u64,
-    /// Whether it has just failed to take one: its check may need seconds to say so.
+    /// Whether a dial has just failed. Its health check may take seconds to notice.
     pub has_failed: bool,
 }
 
@@ -70,7 +70,7 @@ impl fmt::Display for UpstreamAddress {
     }
 }
 
-/// The worst of the statuses of an instance's checks. A word that only the catalog knows counts as a warning.
+/// The worst status among an instance's checks. A custom catalog status counts as a warning.
 pub fn worst_status<'a>(statuses: impl Iterator<Item = &'a CatalogStatus>) -> CheckStatus {
     let known = statuses.map(|status| if let CatalogStatus::Known(status) = status { *status } else { CheckStatus::Warning });
     known.max().unwrap_or(CheckStatus::Passing)
@@ -96,23 +96,23 @@ pub fn upstreams(listed: &[ProxiedInstance], settings: &ProxySettings, own: Opti
         };
         let next = if settings.near.is_some() { places.len() } else { 0 };
         let (name, distance) = (format!("{}/{}", instance.node, instance.id), *places.entry(&instance.node).or_insert(next));
-        // A proxy that dials itself would go on until its limit.
+        // A proxy that dials itself would loop until its connection limit.
         (address.to_string() != listen).then_some(Upstream { name, address, status, weight: weight.clamp(0, 65_535) as u64, distance })
     });
     found.collect()
 }
 
-/// Whether a connection that a proxy has dialled has arrived at its own port. To an address of its own, a machine dials
-/// from that address.
+/// Whether a connection dialed by the proxy reached its own listener. A host that dials one of its own addresses uses
+/// it as the source.
 pub fn leads_to_itself(listen: &ListenAddress, from: SocketAddr, to: SocketAddr) -> bool {
     let (ListenAddress::Tcp(own), ip) = (listen, to.ip().to_canonical()) else { return false };
     let is_on_all = own.ip().is_unspecified() && (own.is_ipv6() || ip.is_ipv4());
     own.port() == to.port() && (own.ip() == ip || is_on_all && (ip.is_loopback() || from.ip() == to.ip()))
 }
 
-/// The key of the instance for the next connection: never a critical one. Those that have just failed or have no weight
-/// come last, then the nearest node counts, then the fewest open connections for the weight. Among equals `chance`
-/// decides in proportion to their weights.
+/// Picks the instance for the next connection, never a critical one. Instances that just failed or have zero weight
+/// rank last; then the nearest node wins, then the fewest connections per weight. `chance` breaks ties in proportion to
+/// weight.
 pub fn choose<'a, K>(loads: impl Iterator<Item = (K, UpstreamLoad<'a>)>, chance: u64) -> Option<K> {
     let (mut best, mut equals) = (None, Vec::new());
     for (key, load) in loads.filter(|(_, load)| load.upstream.status != CheckStatus::Critical) {

@@ -1,31 +1,31 @@
-//! A bound on how often something is done.
+//! Rate limiting.
 
 use crate::model::Instant;
 use std::time::Duration;
 
-/// Events pass at once as long as the burst lasts, then at the interval (the generic cell rate algorithm, ITU-T I.371).
+/// Allows a burst, then one event per interval (the generic cell rate algorithm, ITU-T I.371).
 #[derive(Debug)]
 pub struct RateLimit {
     interval: Duration,
-    /// How far ahead of its time an event may come.
+    /// Burst tolerance: how early an event may come.
     ahead: Duration,
-    /// When the next event would come if all came evenly.
+    /// Theoretical arrival time of the next event.
     due: Instant,
 }
 
 impl RateLimit {
-    /// `interval` zero is no bound.
+    /// A zero `interval` disables the limit.
     pub fn new(interval: Duration, burst: u32) -> RateLimit {
         RateLimit { interval, ahead: interval.saturating_mul(burst.saturating_sub(1)), due: Instant::ZERO }
     }
 
-    /// When the next event may come; at once is `now`.
+    /// The earliest time for the next event; `now` if it is allowed immediately.
     pub fn next(&self, now: Instant) -> Instant {
         // Interval 1 s, burst 3: an event may come 2 s before its time, so three pass at once and then one a second.
         now.max(self.due - self.ahead)
     }
 
-    /// An event comes.
+    /// Records an event.
     pub fn spend(&mut self, now: Instant) {
         self.due = self.due.max(now) + self.interval;
     }

@@ -1,10 +1,10 @@
-//! The leader's duty to the catalog: what gossip knows of the members becomes nodes with a `serfHealth` check, and
+//! Reconciles the catalog with gossip membership on the leader: members become nodes with a `serfHealth` check, and
 //! servers become instances of `consul`.
 //!
-//! News is acted on at once; a pass over everything, on taking the lead and every [`PASS_INTERVAL`], repairs what was
-//! missed. Nodes without a `serfHealth` check were registered from outside and are left alone. Nobody is declared dead
-//! while it may be us who were cut off ([`PoolView`]), and nobody is removed on a guess: only on a member's own word,
-//! an operator's, or the pool having forgotten it for good. No deadline outlives the leader that set it.
+//! Member events are handled immediately. A full pass, on election and every [`PASS_INTERVAL`], repairs anything
+//! missed. Nodes without `serfHealth` are external and left alone. No node is marked failed while the leader itself may
+//! be partitioned ([`PoolView`]). A node is removed only after a leave, a force-leave or a reap. All deadlines restart
+//! with a new leader.
 
 mod pool_view;
 mod row;
@@ -25,39 +25,40 @@ use std::time::Duration;
 /// Time between passes over all members and nodes.
 pub const PASS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long a node with a `serfHealth` check must have been unknown to the pool before it is removed. A pool that has
-/// just formed, or was cut off, does not know everyone yet: members rejoin by themselves within half a minute.
+/// How long a node with `serfHealth` must be absent from the pool before removal. A new or partitioned pool does not
+/// know every member yet; they rejoin within 30 s.
 pub const ABSENCE: Duration = Duration::from_secs(90);
 
-/// The server that leads.
+/// The leader's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderNode {
-    /// Its id: whatever the pool says, it is here.
+    /// Its node ID. It is alive whatever gossip says.
     pub id: NodeId,
-    /// Its name: its own word is no second opinion.
+    /// Its node name. Its own accusation does not count as a confirmation.
     pub name: NodeName,
-    /// Whose servers are instances of [`SERVERS`].
+    /// The datacenter whose servers are instances of [`SERVERS`].
     pub datacenter: Datacenter,
 }
 
-/// Turns what the pool knows into commands, for as long as this server leads. One for each time it leads.
+/// Turns membership into catalog commands, for one term of leadership.
 #[derive(Debug)]
 pub struct Reconciler {
     own: LeaderNode,
-    /// When it took the lead.
+    /// When this server became the leader.
     began: Instant,
     death_doubt: DeathDoubt,
     majority: MajoritySince,
-    /// Members of the pool when it was last looked at.
+    /// Pool size at the last evaluation.
     pool: usize,
-    /// A death is known that is not believed yet.
+    /// Whether a failure is being withheld because it is not trusted yet.
     withheld: bool,
     /// Nodes that should be members and are not, and since when. At most one for each node of the catalog.
     absent: BTreeMap<NodeName, Instant>,
 }
 
 impl Reconciler {
-    /// For a server that begins to lead `now`. Caution is [`DeathDoubt::Kept`] unless a fault is planted.
+    /// Creates the state for a leader elected at `now`. `death_doubt` is [`DeathDoubt::Kept`] unless a fault is
+    /// planted.
     pub fn new(own: LeaderNode, now: Instant, death_doubt: DeathDoubt) -> Reconciler {
         Reconciler { own, began: now, death_doubt, majority: MajoritySince::None, pool: 0, withheld: false, absent: BTreeMap::new() }
     }
@@ -67,12 +68,12 @@ impl Reconciler {
         self.majority = self.majority.look(now, pool_view);
     }
 
-    /// When the pool is believed on its own.
+    /// When failures are trusted without confirmation.
     fn settles(&self) -> Option<Instant> {
         self.majority.lasts(settling(self.pool))
     }
 
-    /// Whether a death is believed for which these vouch.
+    /// Whether to trust a failure reported by these accusers.
     fn believes(&self, now: Instant, by: &[NodeName]) -> bool {
         let witnessed = by.iter().any(|name| *name != self.own.name);
         let needed = if witnessed { WITNESSED } else { settling(self.pool) };
@@ -83,8 +84,8 @@ impl Reconciler {
         }
     }
 
-    /// What news of several members asks for, at most one piece of each; nothing where the catalog says so already.
-    /// `pool` is everybody known.
+    /// The commands for a batch of member events, which has at most one per member. None where the catalog already
+    /// agrees. `pool` is all known members.
     pub fn events<'a>(
         &mut self,
         now: Instant,
@@ -96,8 +97,8 @@ impl Reconciler {
         let ids: BTreeSet<NodeId> = pool.iter().filter_map(|member| member.profile.id()).collect();
         let mut commands = Vec::new();
         for event in events {
-            // Who takes a dead node's place must not wait for the next pass: its agent cannot register anything before
-            // the name is free.
+            // A node that replaces a dead one must not wait for the next pass: it cannot register anything until the
+            // name is free.
             commands.extend(replaced(&event.member, &ids, state).filter(|_| pool_view != PoolView::CutOff));
             commands.extend(self.event(now, event, state));
         }
@@ -114,7 +115,7 @@ impl Reconciler {
         }
     }
 
-    /// What all members and all nodes together ask for, in the order of names.
+    /// The commands of a full pass over all members and nodes, in name order.
     pub fn pass(&mut self, now: Instant, members: &[Member], pool_view: PoolView, state: &State) -> Vec<Command> {
         self.look(now, members.len(), pool_view);
         self.withheld = false;
@@ -144,7 +145,7 @@ impl Reconciler {
         commands
     }
 
-    /// When the next pass is due that was made at `now`: at the latest after [`PASS_INTERVAL`].
+    /// When the pass after the one at `now` is due: within [`PASS_INTERVAL`].
     pub fn next_pass(&self, now: Instant) -> Instant {
         let expiries = self.absent.values().map(|since| *since + ABSENCE);
         let believed = self.settles().filter(|_| self.withheld);
@@ -168,7 +169,7 @@ impl Reconciler {
         let update = if row.is_some_and(|row| row.spec == spec) { NodeUpdate::Skip } else { NodeUpdate::Apply };
         let check = CheckSpec::serf_alive();
         let is_current = state.checks().get(member.name().as_str(), SERF_HEALTH).is_some_and(|row| row.is_as(&check));
-        // What another machine of this name had is not this one's.
+        // Rows of another node with this name do not count.
         let own = row.filter(|row| row.spec.id.is_none_or(|known| known == id));
         let listed = own.and_then(|_| state.services().at(&fold(member.name().as_str()), SERVERS));
         let due = row::service(member, &self.own.datacenter);
@@ -177,12 +178,11 @@ impl Reconciler {
         if update == NodeUpdate::Apply || !is_current || service.is_some() {
             return Some(Command::Catalog(CatalogCommand::Register { node: spec, update, service, checks: vec![check] }));
         }
-        // It was a server once.
+        // It is no longer a server.
         retired.then(|| Command::Catalog(CatalogCommand::DeregisterService { node: spec.name, service: SERVERS.to_owned() }))
     }
 
-    /// A failed member's check turns critical. A node that is not in the catalog, or by now is another machine, is not
-    /// brought back for it.
+    /// Marks a failed member's check critical. Does nothing if its node is not in the catalog or has been replaced.
     fn failed(&mut self, now: Instant, member: &Member, by: &[NodeName], state: &State) -> Option<Command> {
         let node = self.row_of(member, state)?;
         let check = CheckSpec::serf_failed();
@@ -202,9 +202,8 @@ impl Reconciler {
         Some(deregister(&node.spec))
     }
 
-    /// The pool has forgotten a member: on an operator's word, or because it was gone for so long. How long, the pool
-    /// counted under other leaders too; under a new one it must stay away for [`ABSENCE`] as well, like any node that
-    /// the pool does not know.
+    /// Handles a member that was pruned or reaped. The reap timeout may have run under other leaders, so under a new
+    /// one the node must also be missing for [`ABSENCE`].
     fn forgotten(&self, now: Instant, event: &MemberEvent, state: &State) -> Option<Command> {
         let expired = event.by.is_empty() && event.member.status == MemberStatus::Failed;
         if expired && (now.since(self.began) < ABSENCE || !self.believes(now, &[])) {
@@ -213,7 +212,7 @@ impl Reconciler {
         self.departed(&event.member, state)
     }
 
-    /// The row that is this member's, unless the member is this server.
+    /// The member's catalog row, unless the member is this server.
     fn row_of<'a>(&self, member: &Member, state: &'a State) -> Option<&'a Arc<Node>> {
         let id = member.profile.id();
         let row = state.nodes().get(member.name().as_str())?;
@@ -221,14 +220,14 @@ impl Reconciler {
     }
 }
 
-/// Removes the node that has an alive member's name and an id that no member has. The pool has one member of a name, so
-/// that machine is gone: it was replaced, or its row came with a snapshot that was restored on another cluster. What
-/// holds a name and is alive, the state would never give it up.
+/// Removes a node that has a live member's name and an ID that no member has. Names are unique in the pool, so that
+/// node was replaced or came from another cluster's snapshot. The state would never release a name whose holder appears
+/// healthy.
 fn replaced(member: &Member, ids: &BTreeSet<NodeId>, state: &State) -> Option<Command> {
     let id = member.profile.id().filter(|_| member.status == MemberStatus::Alive)?;
     let holder = state.nodes().get(member.name().as_str())?;
     let holder_id = holder.spec.id.filter(|holder_id| *holder_id != id && !ids.contains(holder_id))?;
-    // Without such a check it was registered from outside.
+    // Without that check it is an external node.
     state.checks().get(member.name().as_str(), SERF_HEALTH)?;
     Some(Command::Catalog(CatalogCommand::DeregisterNode { node: holder.spec.name.clone(), only_id: Some(holder_id) }))
 }

@@ -1,11 +1,11 @@
-//! The agent's checks as the catalog has them.
+//! Conversion of local checks to their catalog form.
 
 use super::view::{Embedding, LocalCheck};
 use crate::model::duration;
 use crate::model::{CheckDefinition, Probe, Protocol};
 use crate::state::checks::CheckSpec;
 
-/// The word clients see for what a check does.
+/// The check type as shown to clients.
 pub const fn kind(probe: &Probe) -> &'static str {
     match probe {
         Probe::Ttl { .. } => "ttl",
@@ -34,18 +34,17 @@ const fn protocol(protocol: Protocol) -> &'static str {
 }
 
 impl LocalCheck {
-    /// The word clients see for what it does.
+    /// The check type as shown to clients.
     pub fn kind(&self) -> &'static str {
         kind(&self.definition.probe)
     }
 
-    /// Time between runs as clients see it; empty if it came with its service.
+    /// The interval as shown to clients; empty for a check embedded in its service.
     pub fn interval(&self) -> String {
         self.shown(|definition| duration::format(definition.interval))
     }
 
-    /// How long a run may take as clients see it, `0s` if that is left to the kind of check; empty if it came with its
-    /// service.
+    /// The timeout as shown to clients: `0s` if the type's default applies, empty for a check embedded in its service.
     pub fn timeout(&self) -> String {
         self.shown(|definition| duration::format(definition.timeout.unwrap_or_default()))
     }
@@ -57,7 +56,7 @@ impl LocalCheck {
         }
     }
 
-    /// What the catalog should have of it. How it is run stays here: that may hold secrets.
+    /// The check's catalog row. The definition is omitted, since it may hold secrets.
     pub fn catalog_spec(&self) -> CheckSpec {
         let definition = &self.definition;
         CheckSpec {

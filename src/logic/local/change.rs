@@ -1,4 +1,4 @@
-//! What is asked of the agent's registrations.
+//! Requests to change the agent's local registrations.
 
 use crate::health::TreeFault;
 use crate::model::{CheckDefinition, CheckStatus, Secret, ServiceDefinition};
@@ -8,9 +8,9 @@ use crate::model::{CheckDefinition, CheckStatus, Secret, ServiceDefinition};
 pub enum LocalChange {
     /// Registers a service with its checks, or replaces the one of the same id.
     RegisterService {
-        /// What is registered.
+        /// The service and its checks.
         definition: Box<ServiceDefinition>,
-        /// What becomes of the service's checks that the definition does not name.
+        /// What to do with existing checks that the definition omits.
         others: OtherChecks,
     },
     /// Removes a service and its checks.
@@ -20,7 +20,7 @@ pub enum LocalChange {
     },
     /// Registers a check, or replaces the one of the same id; its status stays.
     RegisterCheck {
-        /// What is registered.
+        /// The check to register.
         definition: Box<CheckDefinition>,
     },
     /// Removes a check.
@@ -28,50 +28,50 @@ pub enum LocalChange {
         /// The check's id.
         id: String,
     },
-    /// Tells a TTL check how it stands.
+    /// Updates a TTL check.
     Heartbeat {
-        /// The id of the TTL check that is reported to.
+        /// The TTL check's ID.
         id: String,
-        /// How it stands.
+        /// The new status.
         status: CheckStatus,
-        /// What it says.
+        /// The new output.
         output: String,
     },
-    /// Takes a service out of use, or back into it.
+    /// Enables or disables maintenance mode for a service.
     ServiceMaintenance {
         /// The service's id.
         id: String,
-        /// Out or in.
+        /// The new mode.
         maintenance: Maintenance,
     },
-    /// Takes the node out of use, or back into it.
+    /// Enables or disables maintenance mode for the node.
     NodeMaintenance(Maintenance),
 }
 
-/// What becomes of a service's checks that a new registration does not name (`replace-existing-checks`).
+/// What re-registration does with the service's checks that it omits (`replace-existing-checks`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OtherChecks {
-    /// Checks that the registration does not name stay.
+    /// Keep them.
     Keep,
-    /// Checks that the registration does not name are removed.
+    /// Remove them.
     Drop,
 }
 
-/// Whether something is in maintenance.
+/// Maintenance mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Maintenance {
-    /// It is; the reason may be empty.
+    /// Enabled; the reason may be empty.
     On {
         /// The operator's reason, shown as the output of the check.
         reason: String,
-        /// The token of whoever asks: it writes the node's maintenance to the catalog.
+        /// The caller's token, used to sync node maintenance to the catalog.
         token: Option<Secret>,
     },
-    /// It is in service.
+    /// Disabled.
     Off,
 }
 
-/// Why a change was not made.
+/// Why a change was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LocalError {
     /// No such service.
@@ -80,35 +80,35 @@ pub enum LocalError {
     /// No such check.
     #[error("unknown check ID: {0}")]
     UnknownCheck(String),
-    /// The check is there but is not one that is told how it stands.
+    /// The check is not a TTL check.
     #[error("CheckID \"{0}\" does not have associated TTL")]
     NoTtl(String),
-    /// The service that a check is to belong to is not there.
+    /// The check's service does not exist.
     #[error("ServiceID \"{0}\" does not exist")]
     NoServiceForCheck(String),
-    /// Checks that run programs are not taken from clients.
+    /// Script checks may not be registered over HTTP.
     #[error("Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true")]
     ScriptsDisabled,
-    /// A check that cannot be looked after.
+    /// The check cannot be run.
     #[error("Invalid check: {id:?}: {fault}")]
     InvalidCheck {
         /// The check's id.
         id: String,
-        /// The rule that its tree breaks.
+        /// The rule that its probe tree violates.
         fault: TreeFault,
     },
-    /// Another check has the ID, and this one cannot be listed under another.
+    /// The check's ID is taken, and it cannot be given another.
     #[error("CheckID {id:?} is taken by a check of {}: give this check an ID of its own", holder_text(holder))]
     CheckIdTaken {
-        /// The ID.
+        /// The contested ID.
         id: String,
         /// The service that has it; empty for the node.
         holder: String,
     },
-    /// A bound was reached.
+    /// A limit was reached.
     #[error("{0}")]
     Full(String),
-    /// What was to be remembered could not be written.
+    /// The change could not be persisted.
     #[error("failed to persist: {0}")]
     Disk(String),
 }

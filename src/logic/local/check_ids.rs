@@ -1,8 +1,7 @@
-//! Gives checks IDs that no check of another service has: an agent looks after one check for each ID.
+//! Resolves check ID collisions between services, since an agent runs one check per ID.
 //!
-//! Example: `orders` and `users` both bring a check `health`. The one of `orders`, which came first, is listed as
-//! `health`, the other as `health:users`. A TTL check cannot give way like this, because whoever speaks for it names it
-//! by its ID.
+//! Example: `orders` and `users` both define a check `health`. The first, of `orders`, is listed as `health` and the
+//! other as `health:users`. A TTL check cannot be renamed this way, because clients update it by ID.
 
 use super::change::LocalError;
 use super::registry::Local;
@@ -10,7 +9,7 @@ use super::view::{Embedding, LocalCheck, RegistrationOrigin};
 use crate::model::{CheckDefinition, Probe, ServiceDefinition};
 use std::collections::BTreeMap;
 
-/// Whose check has an ID.
+/// The owner of a check ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct IdHolder {
     /// The service's ID; empty for the node.
@@ -27,25 +26,25 @@ impl IdHolder {
         IdHolder::of(&check.definition, check.embedding)
     }
 
-    /// Whether both mean the same check. One that was registered alone may move between its node and a service: so a
-    /// client corrects where it belongs.
+    /// Whether both refer to the same check. A standalone check may move between its node and a service, so that a
+    /// client can correct its owner.
     pub fn is_same_as(&self, other: &IdHolder) -> bool {
         let moves = [self, other].iter().all(|holder| holder.embedding == Embedding::Alone);
         self.service == other.service || moves && (self.service.is_empty() || other.service.is_empty())
     }
 }
 
-/// Checks that were registered over HTTP in an earlier life and are not looked after yet, by their ID.
+/// Persisted HTTP registrations of checks that have not been restored yet, by ID.
 pub(super) type StoredIds = BTreeMap<String, IdHolder>;
 
-/// A check that asks for its ID.
+/// A check that needs an ID assigned.
 pub(super) struct IdRequest<'a> {
     pub check: &'a mut CheckDefinition,
     pub embedding: Embedding,
 }
 
 impl<'a> IdRequest<'a> {
-    /// Those of a service's checks, which are told here whose they are.
+    /// The requests for a service's checks. Also sets each check's service.
     pub fn of_service(definition: &'a mut ServiceDefinition) -> impl Iterator<Item = IdRequest<'a>> {
         let ServiceDefinition { spec, checks, .. } = definition;
         checks.iter_mut().map(|check| {
@@ -55,22 +54,22 @@ impl<'a> IdRequest<'a> {
     }
 }
 
-/// To whom an ID was given, of checks that came together.
+/// The holder of an ID assigned within the current batch.
 struct GivenId {
     holder: IdHolder,
-    /// The ID that it asked for.
+    /// The ID that it requested.
     wanted: String,
 }
 
 impl Local {
-    /// Gives IDs to checks that are being registered over HTTP.
+    /// Assigns IDs to checks that are being registered over HTTP.
     pub(super) fn give_ids(&self, requests: Vec<IdRequest<'_>>) -> Result<(), LocalError> {
         give_ids(requests, |id, _| self.view.checks.get(id).map(|check| IdHolder::of_registered(check)))
     }
 
-    /// Gives IDs to all checks of definition files. What files defined before does not count, so that a restart gives
-    /// the same IDs as a reload. Nor does what is `stored` stand in the way of a TTL check: the stored check gives way
-    /// ([`Local::free_id`]), for the agent must start.
+    /// Assigns IDs to all checks from definition files. Earlier file definitions are ignored, so that a restart and a
+    /// reload give the same IDs. A TTL check also wins over a `stored` check, which is renamed ([`Local::free_id`]) so
+    /// that the agent can start.
     pub(super) fn give_file_ids(&self, requests: Vec<IdRequest<'_>>, stored: &StoredIds) -> Result<(), LocalError> {
         give_ids(requests, |id, wanted| {
             let registered = self
@@ -83,7 +82,7 @@ impl Local {
         })
     }
 
-    /// Another ID for a check whose own is taken; `None` for a check of the node.
+    /// An alternative ID for a check whose own is taken; `None` for a node check.
     pub(super) fn free_id(&self, check: &CheckDefinition) -> Option<String> {
         let is_free = |id: &String| !self.view.checks.contains_key(id.as_str());
         (!check.service_id.is_empty()).then(|| candidates(check).find(is_free)).flatten()
@@ -97,14 +96,13 @@ fn candidates(check: &CheckDefinition) -> impl Iterator<Item = String> {
     [check.id.clone(), with_service].into_iter().chain((2u32..).map(move |n| format!("{numbered}:{n}")))
 }
 
-/// Whether a check cannot be listed under another ID: it is told how it stands by that ID, or belongs to no service
-/// whose ID could be added.
+/// Whether a check cannot be renamed: clients update it by ID, or it has no service ID to append.
 fn keeps_id(check: &CheckDefinition) -> bool {
     matches!(check.probe, Probe::Ttl { .. }) || check.service_id.is_empty()
 }
 
-/// Services go on reporting to the TTL checks that they registered over HTTP. Files may have defined others of the same
-/// ID since: those give way, for otherwise the heartbeats of one service would keep another one alive.
+/// Renames file checks that collide with TTL checks registered over HTTP. Services keep updating those by ID, so one
+/// service's heartbeats would otherwise keep another alive.
 pub(super) fn make_way_for_heartbeats<'a>(
     services: &mut [ServiceDefinition],
     checks: &mut [CheckDefinition],
@@ -126,18 +124,18 @@ pub(super) fn make_way_for_heartbeats<'a>(
     }
 }
 
-/// Gives IDs to checks that come together. `registered` says who has an ID already.
+/// Assigns IDs to a batch of checks. `registered` returns an ID's current holder.
 fn give_ids(mut requests: Vec<IdRequest<'_>>, registered: impl Fn(&str, &CheckDefinition) -> Option<IdHolder>) -> Result<(), LocalError> {
     let mut given: BTreeMap<String, GivenId> = BTreeMap::new();
-    // Those that cannot give way choose first.
+    // Checks that cannot be renamed go first.
     requests.sort_by_key(|request| !keeps_id(request.check));
     for IdRequest { check, embedding } in requests {
         let holder = IdHolder::of(check, embedding);
         let known = |id: &str| registered(id, check).map(|other| other.is_same_as(&holder));
-        // Of two definitions of one check the later counts.
+        // Of two definitions of one check, the later wins.
         let is_given_away = |id: &str| given.get(id).is_some_and(|given| given.wanted != check.id || !given.holder.is_same_as(&holder));
         let id = if !keeps_id(check) {
-            // What is registered again keeps its ID, though the one it asks for may be free by now.
+            // A re-registered check keeps its ID, even if the requested one is free by now.
             let own = candidates(check).take(2).find(|id| known(id) == Some(true) && !is_given_away(id));
             let free = || candidates(check).find(|id| known(id) != Some(false) && !is_given_away(id));
             own.or_else(free).expect("there are more candidates than checks")

@@ -1,18 +1,17 @@
-//! What a change to the registrations asks of the driver.
+//! The side effects of a registration change, for the driver to carry out.
 
 use super::record::StoredRecord;
 use crate::health;
 use std::sync::Arc;
 
-/// What is to be done after a change, in the order of the fields: first what must not be forgotten is written, then the
-/// checks go by it, then the catalog is told.
+/// Side effects, to be applied in field order: persist, update the check runner, then sync the catalog.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Effects {
     /// Files to write or remove.
     pub files: Vec<FileChange>,
-    /// What the machine of checks is told.
+    /// Inputs for the health check state machine.
     pub health: Vec<health::HealthInput>,
-    /// What the catalog may now have wrong.
+    /// Registrations that may now differ from the catalog.
     pub touched: Vec<TouchedRegistration>,
 }
 
@@ -40,23 +39,23 @@ impl Effects {
 /// A change to the records on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FileChange {
-    /// The file holds these bytes from now on, all or none of them.
+    /// Replace the file's content atomically.
     Write {
         /// The file to write.
         file: RecordFile,
-        /// All of it.
+        /// The complete content.
         bytes: Vec<u8>,
     },
-    /// The file is gone; it may never have been there.
+    /// Remove the file, if it exists.
     Remove(RecordFile),
 }
 
 /// A record's file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordFile {
-    /// The kind of registrations that the folder keeps.
+    /// The directory for this kind of record.
     pub folder: RecordFolder,
-    /// Its name: 32 hexadecimal digits, or a word if there is one of its kind.
+    /// 32 hexadecimal digits, or a fixed word for a singleton record.
     pub name: String,
 }
 
@@ -67,23 +66,23 @@ impl RecordFile {
     }
 }
 
-/// The folders of the data directory that hold records, one file each.
+/// The subdirectories of the data directory that hold records, one per file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordFolder {
     /// Services registered over HTTP.
     Services,
     /// Checks registered over HTTP, and maintenance.
     Checks,
-    /// How checks stood, and when that last held. Losing the last of these loses nothing that was promised: they need
-    /// not be durable before anyone is answered.
+    /// Check states and their timestamps. Losing the latest breaks no guarantee, so they need not be durable before a
+    /// response is sent.
     States,
 }
 
 impl RecordFolder {
-    /// All of them, in the order in which they are read.
+    /// All directories, in load order.
     pub const ALL: [RecordFolder; 3] = [RecordFolder::States, RecordFolder::Services, RecordFolder::Checks];
 
-    /// The folder's path below the data directory.
+    /// The path relative to the data directory.
     pub const fn path(self) -> &'static str {
         match self {
             RecordFolder::Services => "services",
@@ -93,13 +92,13 @@ impl RecordFolder {
     }
 }
 
-/// Something of the agent that the catalog may have wrong.
+/// A registration that may now differ from the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TouchedRegistration {
     /// A service was registered, changed or removed.
     Service(Arc<str>),
     /// A check was registered, changed its status, or was removed.
     Check(Arc<str>),
-    /// A check says something else and stands as before.
+    /// Only a check's output changed.
     Output(Arc<str>),
 }

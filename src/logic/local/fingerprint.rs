@@ -1,5 +1,4 @@
-//! Fingerprints that are the same on every machine and after every restart: FNV-1a with 128 bits (Fowler, Noll, Vo).
-//! Not a defence against chosen inputs.
+//! Stable fingerprints: 128-bit FNV-1a (Fowler, Noll, Vo). Not collision-resistant against chosen inputs.
 
 use crate::model::codec::encode;
 use crate::model::{ServiceDefinition, ServiceSpec};
@@ -13,17 +12,17 @@ fn fingerprint(bytes: &[u8]) -> u128 {
     bytes.iter().fold(BASIS, |hash, byte| (hash ^ u128::from(*byte)).wrapping_mul(PRIME))
 }
 
-/// 32 hexadecimal digits for an id that may hold anything, to be used as the name of a file.
+/// A safe file name for an arbitrary ID: 32 hexadecimal digits.
 pub(super) fn file_name(id: &str) -> String {
     format!("{:032x}", fingerprint(id.as_bytes()))
 }
 
-/// 16 hexadecimal digits for a service's definition (`ContentHash`): others if it changes, the same after a restart.
+/// A service's `ContentHash`: 16 hexadecimal digits, stable across restarts.
 pub fn content_hash(spec: &ServiceSpec) -> String {
     hash_of(spec)
 }
 
-/// The same for a service with its checks.
+/// Like [`content_hash`], including the service's checks.
 pub fn definition_hash(definition: &ServiceDefinition) -> String {
     hash_of(definition)
 }

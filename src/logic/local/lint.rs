@@ -1,16 +1,16 @@
-//! What an operator should think about again.
+//! Warnings about weak health checks.
 
 use crate::model::{CheckDefinition, Probe, ProbeTree};
 use std::fmt;
 
-/// Why the checks of a service say little about whether it does its work.
+/// Why a service's checks say little about its health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lint {
-    /// There is none: the service passes whatever it does.
+    /// No check: the service always passes.
     NoCheck,
-    /// It only says itself that it is there.
+    /// Only self-reported heartbeats.
     OnlyHeartbeat,
-    /// It is only seen to have a port open.
+    /// Only a check for an open port.
     OnlyPort,
 }
 
@@ -36,12 +36,12 @@ enum CheckStrength {
     Answer,
 }
 
-/// What is to be said about a service with these checks, if anything.
+/// The warning for a service with these checks, if any.
 pub fn lint<'a>(checks: impl IntoIterator<Item = &'a CheckDefinition>) -> Option<Lint> {
     of_proofs(checks.into_iter().filter_map(|check| proof(&check.probe)))
 }
 
-/// The same for who knows only the [`kind`](super::kind) of each check.
+/// Like [`lint`], given only the [`kind`](super::kind) of each check.
 pub fn lint_kinds<'a>(kinds: impl IntoIterator<Item = &'a str>) -> Option<Lint> {
     of_proofs(kinds.into_iter().filter_map(|kind| match kind {
         "ttl" => Some(CheckStrength::Heartbeat),
@@ -78,7 +78,7 @@ fn proof(probe: &Probe) -> Option<CheckStrength> {
 
 fn proof_of_tree(tree: &ProbeTree) -> Option<CheckStrength> {
     match tree {
-        // All of them must hold, so the best decides; of any, the worst may do.
+        // "All" is as strong as its strongest part, "any" only as its weakest.
         ProbeTree::All(parts) => parts.iter().filter_map(proof_of_tree).max(),
         ProbeTree::Any(parts) => parts.iter().filter_map(proof_of_tree).min(),
         ProbeTree::Leaf(leaf) => proof(&leaf.probe),

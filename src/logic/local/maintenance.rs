@@ -1,29 +1,29 @@
-//! Taking a service or the node out of use: a check that is critical for as long as it is there.
+//! Maintenance mode, implemented as a check that is always critical.
 
 use super::change::Maintenance;
 use crate::model::{CheckDefinition, CheckStatus, Probe, Secret, Thresholds};
 use std::time::Duration;
 
-/// The id of the check that takes the node out of use.
+/// ID of the node's maintenance check.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 
-/// What the id of a check begins with that takes a service out of use; the service's id follows.
+/// ID prefix of a service's maintenance check; the service's ID follows.
 pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
 
-/// The id of the check that takes this service out of use.
+/// ID of the maintenance check of `service`.
 pub fn maintenance_of(service: &str) -> String {
     format!("{SERVICE_MAINTENANCE}{service}")
 }
 
-/// Whether a check's id says that something is out of use.
+/// Whether an ID belongs to a maintenance check.
 pub fn is_maintenance(check: &str) -> bool {
     check == NODE_MAINTENANCE || check.starts_with(SERVICE_MAINTENANCE)
 }
 
-/// What is taken out of use.
+/// What maintenance mode applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MaintenanceTarget<'a> {
-    /// All of the node.
+    /// The whole node.
     Node,
     /// One service.
     Service(&'a str),
@@ -38,7 +38,7 @@ impl MaintenanceTarget<'_> {
         }
     }
 
-    /// The check that takes it out of use, unless it is to be in use.
+    /// The maintenance check, or `None` if maintenance is off.
     pub fn check(self, maintenance: &Maintenance) -> Option<CheckDefinition> {
         let Maintenance::On { reason, token } = maintenance else { return None };
         let (name, what, service_id) = match self {

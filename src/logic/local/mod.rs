@@ -1,8 +1,7 @@
-//! What is registered on this agent, and what is done to it. The truth about the agent's own node: the catalog follows.
+//! The agent's local registrations: the source of truth for its node, to which the catalog is synced.
 //!
-//! [`Local`] is pure: each call says in its [`Effects`] what is to be written, what the machine of checks is told and
-//! what the catalog may have wrong. Cloning it is cheap, so a driver changes a copy, writes the files, and takes the
-//! copy for the truth only once they are written.
+//! [`Local`] is pure. Each call returns [`Effects`]: files to write, inputs for the check runner and rows to sync. It
+//! is cheap to clone, so the driver changes a copy and adopts it only after the files are written.
 
 mod alias;
 mod catalog;

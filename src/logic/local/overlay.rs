@@ -1,4 +1,4 @@
-//! The verdicts of an agent's own checks, laid over an answer of the catalog that has not heard of them.
+//! Overlays the agent's own check results on a stale catalog result.
 
 use super::maintenance::is_maintenance;
 use super::rows::check_row;
@@ -10,19 +10,19 @@ use crate::state::checks::Check;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What an agent knows better than the catalog during an outage.
+/// Local check results, which are fresher than the catalog during an outage.
 #[derive(Debug)]
 pub struct OwnVerdicts {
     node: NodeName,
     view: Arc<LocalView>,
-    /// The checks that do not pass, by the ID of their service; empty for the node's.
+    /// Non-passing checks by service ID; the empty ID is the node.
     failing: BTreeMap<String, Vec<Arc<LocalCheck>>>,
-    /// They replace others of the same outage.
+    /// Whether they replace earlier results from the same outage.
     pub is_revised: bool,
 }
 
 impl OwnVerdicts {
-    /// Those of `view`, which is what is registered on `node`.
+    /// The results in `view`, the registrations of `node`.
     pub fn new(node: NodeName, view: Arc<LocalView>) -> OwnVerdicts {
         let mut failing: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for check in view.checks.values().filter(|check| check.status != crate::model::CheckStatus::Passing) {
@@ -31,13 +31,13 @@ impl OwnVerdicts {
         OwnVerdicts { node, view, failing, is_revised: false }
     }
 
-    /// Whether `view` says the same, but for the outputs of its checks.
+    /// Whether `view` has the same results, ignoring check output.
     pub fn agrees_with(&self, view: &LocalView) -> bool {
         let [old, new] = [&*self.view, view].map(|view| view.checks.iter().map(|(id, check)| (id, check.status)));
         old.eq(new) && self.view.services.keys().eq(view.services.keys())
     }
 
-    /// Whether verdicts can change the answer to `query`.
+    /// Whether the overlay can affect the result of `query`.
     pub fn concern(query: &Query) -> bool {
         match query {
             Query::HealthService { .. } | Query::ExecutePrepared { .. } => true,
@@ -46,12 +46,12 @@ impl OwnVerdicts {
         }
     }
 
-    /// What to ask the catalog instead of `query`: the instances that it takes for critical may have recovered.
+    /// A wider query to run instead of `query`: instances that the catalog lists as critical may have recovered.
     pub fn widen(query: &Query) -> Query {
         query.view().unwrap_or_else(|| query.clone())
     }
 
-    /// The answer to `query`, made of the answer to the [wider](OwnVerdicts::widen) one. Its index stays.
+    /// Derives the result of `query` from that of the [wider](OwnVerdicts::widen) one. The index is unchanged.
     pub fn answer(&self, query: &Query, wide: &Answer) -> Answer {
         let mut wide = wide.clone();
         match &mut *wide.rows {
@@ -65,7 +65,7 @@ impl OwnVerdicts {
         query.narrow(&wide)
     }
 
-    /// Whether the instance is still there.
+    /// Applies the overlay. Returns whether the instance is still registered.
     fn correct_instance(&self, instance: &mut Instance) -> bool {
         if instance.node.spec.name != self.node {
             return true;
@@ -81,7 +81,7 @@ impl OwnVerdicts {
         id == CONSUL_SERVICE || self.view.services.contains_key(id)
     }
 
-    /// Whether the check is still there.
+    /// Applies the overlay. Returns whether the check is still registered.
     fn correct_check(&self, check: &mut Arc<Check>) -> bool {
         if *check.node() != self.node {
             return true;

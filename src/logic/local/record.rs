@@ -1,5 +1,5 @@
-//! What is kept on disk of the registrations, one file each: a version byte and bincode ([`crate::model::codec`]), then
-//! a CRC-32 of both.
+//! On-disk format of registrations, one per file: a version byte and bincode ([`crate::model::codec`]), then a CRC-32
+//! of both.
 
 use super::effects::{FileChange, RecordFile, RecordFolder};
 use super::view::Embedding;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The newest version written and read here.
 const VERSION: u8 = 1;
 
-/// What a record is called in errors.
+/// The record's name in error messages.
 const WHAT: &str = "registration";
 
 /// One file's content.
@@ -18,74 +18,74 @@ const WHAT: &str = "registration";
 pub enum StoredRecord {
     /// A service that was registered over HTTP.
     Service {
-        /// What was registered. Its checks have records of their own.
+        /// The service without its checks, which have their own records.
         spec: ServiceSpec,
-        /// The token its registration in the catalog uses.
+        /// The ACL token for syncing it to the catalog.
         token: String,
     },
-    /// A check that was registered over HTTP, with its service or alone, or one of maintenance.
+    /// A check registered over HTTP, embedded or standalone, or a maintenance check.
     Check {
-        /// What was registered.
+        /// The check's definition.
         definition: CheckDefinition,
         /// How the check was registered.
         embedding: Embedding,
     },
-    /// How a check stood.
+    /// A check's last known state.
     State(CheckState),
-    /// When the agent last lived.
+    /// When the agent was last running.
     Life(SignOfLife),
 }
 
-/// That the agent lived, and that all check states on disk held then.
+/// A timestamp at which the agent was running and all check states on disk were valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignOfLife {
-    /// When the agent was last known to live.
+    /// When the record was written.
     pub at: Timestamp,
-    /// What it was doing.
+    /// Whether the agent was running or shutting down.
     pub sign: LifeSign,
 }
 
-/// What an agent was doing when it last gave a sign of life.
+/// The agent's state when it wrote its last [`SignOfLife`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LifeSign {
-    /// It went on: heartbeats may have come that were not written yet.
+    /// Running: later heartbeats may not have been persisted.
     Alive,
-    /// It stopped in good order: states are exact.
+    /// Graceful shutdown: the persisted states are exact.
     Rests,
 }
 
-/// The file of [`StoredRecord::Life`]. No id has it: theirs are hexadecimal.
+/// File name of [`StoredRecord::Life`]. It cannot collide with the others, which are hexadecimal.
 const LIFE: &str = "life";
 
-/// How a check stood.
+/// The persisted state of a check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckState {
     /// The check's id.
     pub check: String,
-    /// How it stood.
+    /// The last status.
     pub status: CheckStatus,
-    /// What it said.
+    /// The last output.
     pub output: String,
-    /// When that was known to be so.
+    /// When the state was last known to be valid.
     pub at: Timestamp,
 }
 
-/// Why a file is no record.
+/// Why a file is not a valid record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Too short to be one, or its bytes are not those that were written.
+    /// Truncated, or the checksum does not match.
     #[error("{WHAT}: damaged: the checksum does not fit")]
     Damaged,
-    /// Of a newer release, or not what was expected.
+    /// Written by a newer release, or otherwise undecodable.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// A record that belongs into another file.
+    /// The record belongs in another file.
     #[error("{WHAT}: the file {0:?} holds the record of another file")]
     Misplaced(RecordFile),
 }
 
 impl StoredRecord {
-    /// The file it belongs into.
+    /// The file that stores this record.
     pub fn file(&self) -> RecordFile {
         match self {
             StoredRecord::Service { spec, .. } => RecordFile::of(RecordFolder::Services, &spec.id),
@@ -100,7 +100,7 @@ impl StoredRecord {
         FileChange::Write { file: self.file(), bytes: self.encode() }
     }
 
-    /// The file's content.
+    /// Encodes the record with its checksum.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = codec::encode(VERSION, self);
         let sum = crc32fast::hash(&bytes);
@@ -108,7 +108,7 @@ impl StoredRecord {
         bytes
     }
 
-    /// Reads the content of a file. Anything but what [`StoredRecord::encode`] wrote into that file is refused.
+    /// Decodes a file's content. Rejects anything that [`StoredRecord::encode`] did not write for that file.
     pub fn decode(file: &RecordFile, bytes: &[u8]) -> Result<StoredRecord, RecordError> {
         let (body, sum) = bytes.split_last_chunk::<4>().ok_or(RecordError::Damaged)?;
         if crc32fast::hash(body) != u32::from_le_bytes(*sum) {

@@ -12,33 +12,33 @@ use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, Secret, Servic
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
-/// The most services of one agent; one more is refused ([`LocalError::Full`]).
+/// Maximum services per agent; more are rejected with [`LocalError::Full`].
 pub const MAX_SERVICES: usize = 16_384;
 
-/// The most checks of one agent; one more is refused ([`LocalError::Full`]).
+/// Maximum checks per agent; more are rejected with [`LocalError::Full`].
 pub const MAX_CHECKS: usize = 65_536;
 
-/// What the registry knows of its agent.
+/// Configuration of the registry.
 #[derive(Debug, Clone)]
 pub struct LocalSettings {
-    /// The agent's node: an alias check of it by name is one of the agent's own.
+    /// The agent's node name. An alias check that names it is resolved locally.
     pub node: NodeName,
-    /// The most services; [`MAX_SERVICES`] but in tests.
+    /// Service limit: [`MAX_SERVICES`], except in tests.
     pub services: usize,
-    /// The most checks; [`MAX_CHECKS`] but in tests.
+    /// Check limit: [`MAX_CHECKS`], except in tests.
     pub checks: usize,
-    /// Whether ACLs are on. An alias check that came over HTTP then tells only what its token may read.
+    /// Whether ACLs are enabled. An alias check registered over HTTP then reveals only what its token may read.
     pub has_acls: bool,
 }
 
 impl LocalSettings {
-    /// The settings of an agent with that node.
+    /// The default settings for `node`.
     pub const fn of(node: NodeName) -> LocalSettings {
         LocalSettings { node, services: MAX_SERVICES, checks: MAX_CHECKS, has_acls: false }
     }
 }
 
-/// Ids of checks, by the id of a service; by the empty one those of the node.
+/// Check IDs by service ID; the empty ID is the node.
 pub(super) type ByService = OrdMap<Arc<str>, OrdSet<Arc<str>>>;
 
 /// The agent's registrations. Cloning is cheap.
@@ -48,38 +48,38 @@ pub struct Local {
     pub(super) view: LocalView,
     /// Checks by the service they belong to.
     pub(super) owned: ByService,
-    /// Alias checks by the service of this agent that they follow.
+    /// Alias checks by their local target service.
     pub(super) aliases: ByService,
-    /// What the tokens of those checks may do, as far as it is known. `None` is the agent's default token.
+    /// The resolved permissions of those checks' tokens. `None` is the agent's default token.
     pub(super) alias_rights: OrdMap<Option<Secret>, Rights>,
-    /// How checks stood in an earlier life that were not registered in this one yet.
+    /// Persisted states of checks that have not been registered again since the restart.
     pub(super) past: OrdMap<Arc<str>, Arc<CheckState>>,
-    /// The last sign of the life before this one, if it can be read.
+    /// The last sign of life from before the restart, if readable.
     pub(super) last_life: Option<SignOfLife>,
-    /// When the state of a check was last written: of every check but those of maintenance.
+    /// When each check's state was last persisted. Maintenance checks have no entry.
     pub(super) kept: OrdMap<Arc<str>, Timestamp>,
 }
 
-/// How a check comes to be registered.
+/// The circumstances of a check's registration.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CheckOrigin {
     pub origin: RegistrationOrigin,
     pub embedding: Embedding,
-    /// How a check stands that is new here.
+    /// Its status if it is new.
     pub first: InitialStatus,
 }
 
-/// How a check stands that is new here and whose past is not known.
+/// The initial status of a new check without a usable persisted state.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum InitialStatus {
-    /// As its definition says.
+    /// As in its definition.
     AsDefined,
-    /// Critical: it had results before, and nobody knows them any more.
+    /// Critical: it had results before, but they are lost.
     Critical,
 }
 
 impl Local {
-    /// No registrations yet.
+    /// An empty registry.
     pub fn new(settings: LocalSettings) -> Local {
         Local {
             settings,
@@ -93,13 +93,12 @@ impl Local {
         }
     }
 
-    /// All registrations as they stand.
+    /// The current registrations.
     pub fn view(&self) -> &LocalView {
         &self.view
     }
 
-    /// Makes a change that was asked for over HTTP; nothing changes if it is refused. `wall` is the time, for what is
-    /// kept of check states.
+    /// Applies a change requested over HTTP. On error nothing changes. `wall` timestamps the persisted check states.
     pub fn apply(&mut self, wall: Timestamp, change: LocalChange) -> Result<Effects, LocalError> {
         let mut effects = Effects::default();
         match change {
@@ -135,7 +134,7 @@ impl Local {
         Ok(effects)
     }
 
-    /// A check stands so now, as the machine of checks says. One that is not registered (any more) has no effect.
+    /// Records a result from the check runner. Ignored if the check is not registered.
     pub fn settle(&mut self, wall: Timestamp, id: &str, verdict: CheckResult) -> Effects {
         let mut effects = Effects::default();
         let Ok(check) = self.check(id).cloned() else { return effects };
@@ -154,7 +153,7 @@ impl Local {
         effects
     }
 
-    /// Takes the tags of a service from the catalog, where they are decided ([`crate::model::TagAuthority::Catalog`]).
+    /// Adopts the catalog's tags for a service with tag override ([`crate::model::TagAuthority::Catalog`]).
     pub fn take_tags(&mut self, service: &str, tags: Vec<String>) {
         if let Some(known) = self.view.services.get(service).filter(|known| known.spec.tags != tags) {
             let spec = ServiceSpec { tags, ..known.spec.clone() };
@@ -171,7 +170,7 @@ impl Local {
         self.view.checks.get(id).ok_or_else(|| LocalError::UnknownCheck(id.to_owned()))
     }
 
-    /// Whether there is room for these checks and that service, and the checks can be looked after.
+    /// Validates these checks, and that they and the service fit within the limits.
     pub(super) fn admit(&self, checks: &[CheckDefinition], service: Option<&str>) -> Result<(), LocalError> {
         for check in checks {
             if let Probe::Tree(tree) = &check.probe {
@@ -203,7 +202,7 @@ impl Local {
             OtherChecks::Keep => {}
             OtherChecks::Drop => {
                 let of_service = self.owned.get(&id).cloned().unwrap_or_default();
-                // Maintenance is an operator's word: no registration takes it back.
+                // Only an operator ends maintenance; a registration never does.
                 for other in of_service.iter().filter(|other| !named.contains(*other) && !is_maintenance(other)) {
                     self.remove_check(other, effects);
                 }
@@ -241,7 +240,7 @@ impl Local {
     pub(super) fn place_check(&mut self, wall: Timestamp, definition: CheckDefinition, placing: CheckOrigin, effects: &mut Effects) {
         let id: Arc<str> = definition.id.as_str().into();
         let before = self.view.checks.get(&id).cloned();
-        // Another check that had this ID until now, in a file: how it stood says nothing about this one.
+        // The ID belonged to a different check from a file, whose status does not carry over.
         let is_other = before.as_ref().is_some_and(|before| {
             !IdHolder::of(&before.definition, before.embedding).is_same_as(&IdHolder::of(&definition, placing.embedding))
         });
@@ -269,8 +268,7 @@ impl Local {
         }
         self.link(&id, &definition);
         self.view.checks.insert(id.clone(), Arc::new(check));
-        // A TTL begins anew with its registration; what was recalled is on disk already, and is not renewed by a
-        // restart.
+        // Registration restarts a TTL. A recalled state is already on disk, and a restart does not renew it.
         if !self.kept.contains_key(&id) || (before.is_some() && self.state_is_old(wall, &definition)) {
             self.keep_state(wall, &id, effects);
         }
@@ -306,7 +304,7 @@ impl Local {
     fn maintain(&mut self, wall: Timestamp, subject: MaintenanceTarget<'_>, maintenance: &Maintenance, effects: &mut Effects) {
         let id = subject.check_id();
         match (subject.check(maintenance), self.view.checks.get(id.as_str())) {
-            // Already out of use: the first reason stands.
+            // If already in maintenance, the first reason stays.
             (Some(_), Some(_)) | (None, None) => {}
             (Some(check), None) => {
                 let placing =
@@ -331,7 +329,7 @@ impl Local {
         CheckResult { status, output: String::new() }
     }
 
-    /// Panics if the indexes and the registrations do not fit.
+    /// Panics if the indexes disagree with the registrations.
     pub fn check_invariants(&self) {
         let (mut owned, mut aliases) = (ByService::new(), ByService::new());
         for (id, check) in &self.view.checks {
@@ -366,7 +364,7 @@ impl Local {
     }
 }
 
-/// Whether what is kept on disk of two checks is the same.
+/// Whether two checks have the same persisted form.
 fn is_same(a: &LocalCheck, b: &LocalCheck) -> bool {
     a.definition == b.definition && a.origin == b.origin && a.embedding == b.embedding
 }

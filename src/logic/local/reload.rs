@@ -1,4 +1,4 @@
-//! The definitions of files, read again.
+//! Reloading of definition files.
 
 use super::change::LocalError;
 use super::check_ids::{IdHolder, IdRequest, StoredIds};
@@ -10,9 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Local {
-    /// From now on these are the definitions of files, and no others. What is the same as before is left alone, what is
-    /// gone is deregistered; a definition over HTTP of the same id is replaced, and forgotten on disk. Nothing changes
-    /// if one of them is refused.
+    /// Replaces all file definitions. Unchanged ones are left alone and missing ones deregistered. An HTTP registration
+    /// with the same ID is replaced and its record deleted. If any definition is rejected, nothing changes.
     pub fn replace_file_definitions(
         &mut self,
         wall: Timestamp,
@@ -22,7 +21,7 @@ impl Local {
         self.define_beside(wall, services, checks, &StoredIds::new())
     }
 
-    /// The same while checks of an earlier life are still to be registered.
+    /// The same at startup, while persisted checks are still to be restored.
     pub(super) fn define_beside(
         &mut self,
         wall: Timestamp,
@@ -35,7 +34,7 @@ impl Local {
         let mut next = self.clone();
         let embedded = services.iter().flat_map(|service| &service.checks).map(|check| (check, Embedding::InService));
         for (check, embedding) in embedded.chain(checks.iter().map(|check| (check, Embedding::Alone))) {
-            // How the stored check stood says nothing about the one that takes its ID.
+            // The stored check's status does not carry over to the check that takes its ID.
             if stored.get(&check.id).is_some_and(|holder| !holder.is_same_as(&IdHolder::of(check, embedding))) {
                 next.past.remove(check.id.as_str());
             }

@@ -1,4 +1,4 @@
-//! An agent that starts again.
+//! Restores the registrations after a restart.
 
 use super::change::LocalError;
 use super::check_ids::{IdHolder, make_way_for_heartbeats};
@@ -11,10 +11,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Local {
-    /// The registrations of an agent that starts: its files' definitions and what was registered over HTTP in earlier
-    /// lives, `records` being all that was found on disk. Files win over records of the same id, and records that say
-    /// nothing any more are removed. A definition that is refused stops the start; a record whose service is gone is
-    /// only removed.
+    /// Builds the registry at startup from the definition files and the persisted `records`. Files win over records
+    /// with the same ID, and obsolete records are removed. An invalid definition fails the start; a record whose
+    /// service is gone is just removed.
     pub fn resume(
         settings: LocalSettings,
         wall: Timestamp,
@@ -59,8 +58,8 @@ impl Local {
         for gone in std::mem::take(&mut local.past).keys() {
             effects.remove(RecordFolder::States, gone);
         }
-        // What was read need not be written. A state that says nothing any more must be: the next sign of life vouches
-        // for all that is there.
+        // Do not rewrite what was just read. An outdated state must be rewritten: the next sign of life vouches for
+        // every state on disk.
         effects.files.retain(|change| match change {
             FileChange::Remove(_) => true,
             FileChange::Write { file, .. } => file.folder == RecordFolder::States || renamed.contains(file),
@@ -68,7 +67,7 @@ impl Local {
         Ok((local, effects))
     }
 
-    /// Takes up a check that was registered over HTTP. The file of its record, if that is another than before.
+    /// Restores a check registered over HTTP. Returns its record's file if that has changed.
     fn restore_check(
         &mut self,
         wall: Timestamp,

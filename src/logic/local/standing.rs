@@ -1,19 +1,19 @@
-//! One word for the checks of a service.
+//! The aggregated status of a service's checks.
 
 use super::LocalCheck;
 use super::maintenance::is_maintenance;
 use crate::model::CheckStatus;
 
-/// How a service stands with its node, from best to worst.
+/// The aggregated status of a service and its node, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceStanding {
     /// Every check passes, or there is none.
     Passing,
     /// At least one check warns, and none is critical.
     Warning,
-    /// One is critical.
+    /// At least one check is critical.
     Critical,
-    /// It or its node was taken out of use.
+    /// The service or its node is in maintenance.
     Maintenance,
 }
 
@@ -32,7 +32,7 @@ impl ServiceStanding {
         }
     }
 
-    /// The word clients see.
+    /// The status as shown to clients.
     pub const fn as_str(self) -> &'static str {
         match self {
             ServiceStanding::Passing => "passing",

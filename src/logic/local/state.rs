@@ -1,4 +1,4 @@
-//! What is kept of how checks stand, so that a restart forgets no verdict that still holds.
+//! Persistence of check states, so that results that are still valid survive a restart.
 
 use super::change::LocalError;
 use super::effects::{Effects, FileChange, RecordFolder};
@@ -9,16 +9,16 @@ use crate::model::{CheckDefinition, Probe, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an agent may have been away when it takes up how its checks stood. An agent that is restarted in place is
-/// back within seconds and must not hide what it has just seen pass; after a reboot the services themselves may not be
-/// up yet, and a check is critical until it is run. Every turn of a check is written down within about a second, so
-/// what counts is when the agent last lived, not when the check last turned.
+/// Maximum downtime after which persisted check states are restored. An agent restarted in place is back within seconds
+/// and must not hide healthy services. After a reboot they may not be up yet, so checks are critical until they run.
+/// Status changes are persisted within about a second, so age counts from when the agent last ran, not from the check's
+/// last change.
 pub const FRESH: Duration = Duration::from_secs(60);
 
-/// Bounds of the time between two writes of the state of a TTL check that is told the same again and again.
+/// Minimum and maximum time between writes for a TTL check whose heartbeats do not change.
 const REFRESH: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// How old what is kept of a heartbeat may become: as much longer a TTL may last over a crash.
+/// How stale a persisted heartbeat may get. A TTL can be extended by this much across a crash.
 fn refresh(ttl: Duration) -> Duration {
     (ttl / 4).clamp(REFRESH.0, REFRESH.1)
 }
@@ -27,7 +27,7 @@ impl Local {
     pub(super) fn heartbeat(&mut self, wall: Timestamp, id: &str, verdict: CheckResult, effects: &mut Effects) -> Result<(), LocalError> {
         let check = self.check(id)?.clone();
         let Probe::Ttl { .. } = &check.definition.probe else { return Err(LocalError::NoTtl(id.to_owned())) };
-        // What changes is kept when it has: see `settle`.
+        // Changes are persisted by `settle`.
         if check.status == verdict.status && check.output == verdict.output && self.state_is_old(wall, &check.definition) {
             self.keep_state(wall, id, effects);
         }
@@ -35,7 +35,7 @@ impl Local {
         Ok(())
     }
 
-    /// Whether what is kept of a TTL check's last heartbeat should be renewed.
+    /// Whether a TTL check's persisted heartbeat is due for a rewrite.
     pub(super) fn state_is_old(&self, wall: Timestamp, definition: &CheckDefinition) -> bool {
         let Probe::Ttl { ttl } = definition.probe else { return false };
         match self.kept.get(definition.id.as_str()) {
@@ -44,8 +44,8 @@ impl Local {
         }
     }
 
-    /// What is to be written every few seconds, after the states that are to be: that the agent lives, and all states
-    /// on disk hold. `None` while there is nothing to vouch for.
+    /// The record to write every few seconds, after any pending states: the agent is running and all states on disk are
+    /// valid. `None` if there are no states.
     pub fn sign_of_life(&self, wall: Timestamp) -> Option<FileChange> {
         (!self.kept.is_empty()).then(|| StoredRecord::Life(SignOfLife { at: wall, sign: LifeSign::Alive }).write())
     }
@@ -62,8 +62,8 @@ impl Local {
         Some(CheckState { check: id.to_owned(), status: check.status, output: check.output.clone(), at })
     }
 
-    /// What is to be written before an orderly stop, in this order. `left` says how much of a TTL check's TTL is left;
-    /// `None` if it has run out.
+    /// The writes for a graceful shutdown, in order. `left` returns a check's remaining TTL, or `None` if it has
+    /// expired.
     pub fn rest(&self, wall: Timestamp, left: impl Fn(&str) -> Option<Duration>) -> Effects {
         let mut effects = Effects::default();
         for (id, check) in &self.view.checks {
@@ -80,8 +80,8 @@ impl Local {
         effects
     }
 
-    /// How a check stood in an earlier life, if that still says anything. A TTL that has not run out begins anew:
-    /// nobody could feed the check while its agent was away.
+    /// A check's state from before the restart, if still valid. An unexpired TTL restarts, since clients could not
+    /// update the check while the agent was down.
     pub(super) fn recall(&mut self, wall: Timestamp, definition: &CheckDefinition) -> Option<CheckResult> {
         let state = self.past.remove(definition.id.as_str())?;
         let holds = match definition.probe.ttl() {
@@ -96,7 +96,7 @@ impl Local {
         Some(CheckResult { status: state.status, output: state.output })
     }
 
-    /// How much later than what is on disk says a check may have been told how it stands.
+    /// How much later than its persisted timestamp a check's last heartbeat may have been.
     fn unwritten(&self, ttl: Duration) -> Duration {
         match self.last_life.map(|life| life.sign) {
             Some(LifeSign::Rests) => Duration::ZERO,
@@ -105,7 +105,7 @@ impl Local {
     }
 }
 
-/// Whether less than `time` has passed since `at`. A clock that went back further than that tells nothing.
+/// Whether less than `time` has passed since `at`. False if the clock went back by more than that.
 fn is_within(wall: Timestamp, at: Timestamp, time: Duration) -> bool {
     wall.since(at) < time && at.since(wall) < time
 }

@@ -1,4 +1,4 @@
-//! The agent's registrations as they stand, to be read without waiting for anyone.
+//! An immutable snapshot of the agent's registrations, readable without blocking.
 
 use crate::model::{CheckDefinition, CheckStatus, ServiceSpec};
 use imbl::OrdMap;
@@ -9,52 +9,52 @@ use std::sync::Arc;
 pub struct LocalView {
     /// Services by id.
     pub services: OrdMap<Arc<str>, Arc<LocalService>>,
-    /// Checks by id, those of maintenance too.
+    /// Checks by ID, including maintenance checks.
     pub checks: OrdMap<Arc<str>, Arc<LocalCheck>>,
 }
 
 /// A service of this agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalService {
-    /// What was registered.
+    /// The registered fields.
     pub spec: ServiceSpec,
     /// Where the registration comes from.
     pub origin: RegistrationOrigin,
-    /// The token it uses; empty for the agent's.
+    /// Its ACL token; if empty, the agent's.
     pub token: String,
 }
 
 /// A check of this agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalCheck {
-    /// What it does.
+    /// How the check is run.
     pub definition: Arc<CheckDefinition>,
-    /// How it stands.
+    /// The current status.
     pub status: CheckStatus,
-    /// What it said last.
+    /// The latest output.
     pub output: String,
     /// Where the registration comes from.
     pub origin: RegistrationOrigin,
-    /// Whether it came with its service.
+    /// Whether it is embedded in its service's definition.
     pub embedding: Embedding,
 }
 
 /// Where a registration comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegistrationOrigin {
-    /// A definition file; gone from there, it goes at the next reload.
+    /// A definition file. Removed on reload once no file defines it.
     File,
-    /// The HTTP interface; kept on disk until it is deregistered.
+    /// The HTTP API. Persisted until it is deregistered.
     Api,
-    /// The agent itself (maintenance). Kept on disk until it is taken back.
+    /// The agent itself (maintenance). Persisted until it is disabled.
     Agent,
 }
 
-/// Whether a check came with its service: clients are shown interval and timeout only of one that did not.
+/// Whether a check is embedded in its service. Clients see interval and timeout only for standalone checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Embedding {
     /// Within the service's definition.
     InService,
-    /// By a definition of its own, be it of a service or of the node.
+    /// Standalone, for a service or the node.
     Alone,
 }

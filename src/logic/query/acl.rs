@@ -1,4 +1,4 @@
-//! Questions about tokens, policies and roles.
+//! Queries for tokens, policies and roles.
 
 use super::{Answer, Rows};
 use crate::acl::{Denial, Grant};
@@ -8,7 +8,7 @@ use crate::state::{IndexMarks, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// One question. Those for one row are answered with a list of at most one.
+/// An ACL query. One for a single row returns a list of at most one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AclQuery {
     /// The token with this accessor.
@@ -25,9 +25,9 @@ pub enum AclQuery {
     Role(AclLink),
     /// All roles.
     Roles,
-    /// What the token with this accessor is given.
+    /// The permissions of the token with this accessor.
     Grant(AclId, Datacenter),
-    /// What the holder of this secret is given: how a client agent resolves a token.
+    /// The permissions of this secret. Client agents resolve tokens with it.
     GrantOf(Secret, Datacenter),
 }
 
@@ -65,7 +65,7 @@ impl AclQuery {
     }
 }
 
-/// What changes when the rights of the holder of `secret` do.
+/// The topics that fire when the permissions of `secret` change.
 pub fn topics_of_holder(secret: &Secret, state: &State) -> [Topic; 3] {
     Topic::of_rights(state.acl().token_of(secret).map_or(crate::acl::ANONYMOUS_TOKEN, |token| token.accessor))
 }
@@ -78,7 +78,7 @@ fn role(acl: &AclTables, row: &AclRole) -> AclRow {
     AclRow::Role(Arc::new(AclRole { spec: RoleSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..*row }))
 }
 
-/// A wait for one row ends when that row changes or goes, not when its neighbours do.
+/// The result for a single row. A blocking query on it ignores changes to other rows.
 fn one(table: Index, found: Option<(Index, AclRow)>) -> Answer {
     let (changed, row) = found.unzip();
     Answer::new(IndexMarks { index: table, changed: changed.unwrap_or(table) }, Rows::Acl(row.into_iter().collect()))

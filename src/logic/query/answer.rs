@@ -1,4 +1,4 @@
-//! Answers: rows shared with the view they come from, and how current they are.
+//! Query results: rows shared with the state view, and their indexes.
 
 use super::prepared::{self, NotExecuted, PreparedResult, ResolvedQuery};
 use super::visible::{AllRows, VisibleRows};
@@ -18,30 +18,30 @@ use crate::state::{IndexMarks, State, TxnReply, txn};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What a view answers.
+/// The result of a query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Answer {
-    /// How current it is.
+    /// Indexes for blocking queries.
     pub marks: IndexMarks,
-    /// What was found.
+    /// The matching rows.
     pub rows: SharedRows,
-    /// Whether rows were left out that the token may not see. Between agents the kind of the message says so, because
-    /// older releases read this struct.
+    /// Whether ACLs filtered out rows. In RPCs the message kind carries this, because older releases decode this
+    /// struct.
     #[serde(skip)]
     pub filtered: bool,
 }
 
 impl Answer {
-    /// One from which nothing was left out.
+    /// An unfiltered result.
     pub fn new(marks: IndexMarks, rows: impl Into<SharedRows>) -> Answer {
         Answer { marks, rows: rows.into(), filtered: false }
     }
 }
 
-/// What was found. Rows are shared with the state, not copied.
+/// The rows of a result, shared with the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Rows {
-    /// A key, if it is there.
+    /// A KV entry, if it exists.
     Entry(Option<Arc<Entry>>),
     /// Keys with their values, in the order of the keys.
     Entries(Vec<Arc<Entry>>),
@@ -51,52 +51,52 @@ pub enum Rows {
     Nodes(Vec<Arc<Node>>),
     /// Checks, by node and id.
     Checks(Vec<Arc<Check>>),
-    /// Names of services, in order, with the tags of their instances, sorted and once each.
+    /// Service names, in order, each with the sorted union of its instances' tags.
     ServiceNames(Vec<(Arc<str>, Vec<Arc<str>>)>),
     /// Instances, by node and id.
     Instances(InstanceList),
-    /// A node with its instances, if it is there.
+    /// A node with its instances, if it exists.
     NodeServices(Option<NodeServices>),
-    /// Everything there is of a node, if it is there.
+    /// A node with its instances and checks, if it exists.
     WholeNode(Option<WholeNode>),
-    /// Everything there is, by node.
+    /// The whole catalog, by node.
     WholeNodes(Vec<WholeNode>),
-    /// What was asked for is not there.
+    /// Not found.
     Absent,
     /// Autopilot's settings, once they were set.
     Autopilot(Option<AutopilotRow>),
     /// Sessions, by id.
     Sessions(Vec<Arc<Session>>),
-    /// What came of a transaction's reads.
+    /// The result of a read-only transaction.
     Txn(TxnReply),
-    /// Where nodes lie, by name.
+    /// Network coordinates, by node name.
     Located(Vec<Arc<Located>>),
     /// Changes of keys, the oldest first.
     Changes {
-        /// What is remembered.
+        /// The range of the retained history.
         window: HistoryWindow,
         /// The changes found.
         changes: Vec<Arc<Change>>,
-        /// All there are up to this index.
+        /// The list is complete up to this index.
         through: Index,
     },
-    /// It is not remembered.
+    /// The requested index is outside the retained history.
     OutsideWindow(HistoryWindow),
     /// Prepared queries, by id.
     PreparedQueries(Vec<Arc<PreparedQuery>>),
-    /// What a prepared query found.
+    /// The result of executing a prepared query.
     Executed(Result<Box<PreparedResult>, NotExecuted>),
-    /// What a prepared query says.
+    /// A rendered prepared query.
     Explained(Result<Box<ResolvedQuery>, NotExecuted>),
     /// Tokens, policies or roles.
     Acl(Vec<AclRow>),
-    /// What a token is given, or the denial that its holder gets.
+    /// A token's permissions, or the denial message.
     Grant(Result<Arc<Grant>, String>),
     /// Checks by node and id, each with its last changes.
     CheckHistories(Vec<CheckHistory>),
 }
 
-/// An instance with its node and, where they were asked for, its checks: those of the node first.
+/// An instance with its node and, if requested, its checks, node checks first.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Instance {
     /// Where it runs.
@@ -107,10 +107,10 @@ pub struct Instance {
     pub checks: Vec<Arc<Check>>,
 }
 
-/// A check that counts for a service, with its last changes.
+/// A check that affects a service, with its recent status changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckHistory {
-    /// The service's name. A check of a node does not have it, yet tells where the service runs.
+    /// The service's name. A node check lacks it, but still reveals where the service runs.
     pub service: Arc<str>,
     /// The check as it is now.
     pub check: Arc<Check>,
@@ -134,18 +134,18 @@ pub struct WholeNode {
     pub node: Arc<Node>,
     /// Its instances.
     pub services: Vec<Arc<Service>>,
-    /// Its checks and theirs.
+    /// The checks of the node and its instances.
     pub checks: Vec<Arc<Check>>,
 }
 
 impl Query {
-    /// Answers from a view. After a restore everything counts as changed then, so that indexes go on rising and whoever
-    /// waits hears of it.
+    /// Executes the query on a view. Indexes are at least that of the last restore, so that they stay monotonic and
+    /// blocking queries wake up.
     pub fn answer(&self, state: &State) -> Answer {
         self.answer_among(state, &AllRows)
     }
 
-    /// The same, but no row that is not `visible` decides anything. Lists may still hold such rows.
+    /// Like `answer`, but rows that are not `visible` do not influence the result. Lists may still contain them.
     pub fn answer_among(&self, state: &State, visible: &dyn VisibleRows) -> Answer {
         let Answer { marks, rows, .. } = self.found(state, visible);
         Answer::new(marks.at_least(state.restored_at()), rows)

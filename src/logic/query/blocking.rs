@@ -1,15 +1,15 @@
-//! The decisions of a blocking query.
+//! Blocking query logic: timeouts, and when to respond.
 
 use super::Answer;
 use super::fingerprint::Fingerprint;
 use crate::model::Index;
 use std::time::Duration;
 
-/// A wait is stretched by up to this part of itself, so that clients who began together do not all come back together.
+/// Jitter adds up to one part in this many, so that clients that started together do not return together.
 const JITTER_PART: u32 = 16;
 
-/// How long a blocking query waits: what was asked (`default` if nothing or nothing sensible was), at most `longest`,
-/// and up to a sixteenth more as `chance` decides.
+/// The timeout of a blocking query: `wait` (or `default` if it is unset or invalid), capped at `longest`, plus up to
+/// 1/16 jitter taken from `chance`.
 pub fn patience(wait: Option<Duration>, default: Duration, longest: Duration, chance: u64) -> Duration {
     let wait = wait.filter(|wait| !wait.is_zero()).unwrap_or(default).min(longest);
     let most = u64::try_from((wait / JITTER_PART).as_nanos()).unwrap_or(u64::MAX);
@@ -18,32 +18,30 @@ pub fn patience(wait: Option<Duration>, default: Duration, longest: Duration, ch
     wait + Duration::from_nanos(extra as u64)
 }
 
-/// What to do with an answer that is there.
+/// What to do with a query's current result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BlockingDecision {
-    /// Send it.
+    /// Respond now.
     Send,
-    /// Wait for the next change of the query's topics, or until the patience is over, and look again.
+    /// Wait for a change to the query's topics or for the timeout, then re-evaluate.
     Wait,
 }
 
-/// Whether `answer` is news to a client that has seen `min_index`.
+/// Whether `answer` is new to a client that has seen `min_index`.
 ///
-/// An index from the future waits like any other: whether it is another cluster's, or this view only lags, cannot be
-/// told from the view.
+/// An index from the future blocks like any other: a view cannot tell another cluster's index from its own lag.
 pub fn judge(min_index: Index, answer: &Answer) -> BlockingDecision {
     if min_index == 0 || answer.marks.changed > min_index { BlockingDecision::Send } else { BlockingDecision::Wait }
 }
 
-/// A blocking query that waits, and what its client is known to have seen.
+/// The state of a blocking query.
 ///
-/// Topics are wider than answers: a filter, a tag or a node's meta may leave out all that changed. Such a change is not
-/// sent; the wait goes on.
+/// Topics are coarser than results: a filter, tag or node metadata may exclude everything that changed. In that case
+/// the query keeps waiting.
 #[derive(Debug)]
 pub struct Wait {
     min_index: Index,
-    /// The rows that the client has. Known once an answer was looked at that is not news, on a view at least as new as
-    /// the client's.
+    /// Fingerprint of the client's rows. Set after an unchanged result from a view at least as new as the client's.
     seen: Option<Fingerprint>,
 }
 
@@ -53,10 +51,10 @@ impl Wait {
         Wait { min_index, seen: None }
     }
 
-    /// Looks at an answer from a view of everything up to `as_of`.
+    /// Evaluates a result from a view at index `as_of`.
     ///
-    /// A server that lags behind the one which served the client before may show it older rows than it has: they are
-    /// not taken for what it has seen, or the way back to them would be kept from it.
+    /// A lagging server may produce older rows than the client has. They are not recorded as seen, or a later change
+    /// back to them would be suppressed.
     pub fn look(&mut self, as_of: Index, answer: &Answer) -> BlockingDecision {
         match judge(self.min_index, answer) {
             BlockingDecision::Wait => {

@@ -1,4 +1,4 @@
-//! Answers about nodes and instances, healthy or not.
+//! Catalog queries: nodes and instances, regardless of health.
 
 use super::{Answer, Instance, NodeServices, RowFilter, RowShape, Rows, VisibleRows, WholeNode};
 use crate::state::checks::Check;
@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The nodes that are chosen.
+/// The nodes that match the filter.
 pub(super) fn nodes(state: &State, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Nodes);
     let nodes = state.nodes().iter().filter(|node| chooser.takes_node(node)).cloned().collect();
     Answer::new(IndexMarks::at(state.nodes().index()), Rows::Nodes(nodes))
 }
 
-/// The names of services. Only a choice makes it look at instances.
+/// The service names. Instances are scanned only if there is a filter.
 pub(super) fn services(state: &State, choice: &RowFilter, visible: &dyn VisibleRows) -> Answer {
     if choice.takes_all() {
         let names = state.services_listed().collect();
@@ -51,7 +51,7 @@ fn bare_instances<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = I
     seats(state, name).map(PlacedInstance::without_checks)
 }
 
-/// An instance where it runs.
+/// An instance with its node.
 #[derive(Clone, Copy)]
 pub(super) struct PlacedInstance<'a> {
     pub(super) node: &'a Arc<Node>,
@@ -72,12 +72,12 @@ impl PlacedInstance<'_> {
     }
 }
 
-/// The instances of a service with their nodes and checks; several on one node cost one look.
+/// The instances of a service with their nodes and checks. Each node is looked up once.
 pub(super) fn seats<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = PlacedInstance<'a>> {
     seats_at(state, name, None)
 }
 
-/// The same, but only those at `place` if there is one.
+/// Like `seats`, restricted to `place` if given.
 pub(super) fn seats_at<'a>(state: &'a State, name: &'a str, place: Option<&'a ChangedPlace>) -> impl Iterator<Item = PlacedInstance<'a>> {
     let mut last: Option<PlacedInstance<'a>> = None;
     state.services().named_with_checks(name, place).filter_map(move |(service, own)| {
@@ -90,7 +90,7 @@ pub(super) fn seats_at<'a>(state: &'a State, name: &'a str, place: Option<&'a Ch
     })
 }
 
-/// A node by name or id, with the instances that are chosen.
+/// A node by name or id, with the instances that match the filter.
 pub(super) fn node(state: &State, text: &str, choice: &RowFilter, visible: &dyn VisibleRows) -> Answer {
     let chooser = choice.ready(RowShape::Services);
     let rows = state.nodes().find_among(text, |node| visible.has_node(node)).map(|node| {
@@ -123,14 +123,14 @@ pub(super) fn node_below(state: &State, name: &str, visible: &dyn VisibleRows) -
     )
 }
 
-/// All there is of a node.
+/// A node with its instances and checks.
 pub(super) fn whole_node(state: &State, name: &str) -> Answer {
     let folded = fold(name);
     let rows = state.nodes().at(&folded).map(|node| whole_of(state, node));
     Answer::new(state.nodes().marks_of_whole(&folded), Rows::WholeNode(rows))
 }
 
-/// All there is of every node.
+/// Every node with its instances and checks.
 pub(super) fn whole(state: &State) -> Answer {
     let index = state.nodes().index().max(state.services().index()).max(state.checks().index());
     Answer::new(IndexMarks::at(index), Rows::WholeNodes(state.nodes().iter().map(|node| whole_of(state, node)).collect()))

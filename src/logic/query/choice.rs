@@ -1,4 +1,4 @@
-//! Which rows of an answer a client wants.
+//! Row filters: health, tags, node metadata and `filter=` expressions.
 
 use super::Instance;
 use super::fields;
@@ -10,33 +10,32 @@ use crate::state::services::Service;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What a client asks of the rows beside the query's own subject. The default takes all.
+/// The filters of a query. The default matches all rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RowFilter {
-    /// How instances must stand (`passing`).
+    /// Required health (`passing`).
     pub health: HealthFilter,
-    /// Tags that instances must all have, compared without case (`tag`, repeated).
+    /// Required tags, case-insensitive (`tag`, repeated).
     pub tags: Vec<String>,
-    /// Pairs that the node's meta must all have (`node-meta=key:value`, repeated).
+    /// Required node metadata (`node-meta=key:value`, repeated).
     pub node_meta: Vec<(String, String)>,
-    /// A `filter=` expression; empty takes all. It is known to parse and to fit the rows ([`RowShape::check`]).
+    /// A `filter=` expression, already validated by [`RowShape::check`]. Empty matches all rows.
     pub filter: String,
-    /// The datacenter of the rows, which they do not say themselves and a filter may ask for. May be empty without a
-    /// filter.
+    /// The rows' datacenter, which they do not store but an expression may select. May be empty without one.
     pub datacenter: String,
 }
 
-/// How an instance must stand.
+/// The required health of an instance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum HealthFilter {
     /// Instances of any status.
     #[default]
     Any,
-    /// Every check of it and of its node passes.
+    /// All checks of the instance and its node pass.
     Passing,
 }
 
-/// Which shape of row a `filter=` expression speaks of: its selectors differ.
+/// The kind of row that a `filter=` expression applies to, which determines its selectors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowShape {
     /// `catalog/nodes`.
@@ -62,16 +61,16 @@ impl RowShape {
         }
     }
 
-    /// Whether an expression fits these rows; an empty one does.
+    /// Validates an expression for these rows. An empty one is valid.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If it does not parse or does not fit the rows.
     pub fn check(self, filter: &str) -> Result<(), FilterError> {
         if filter.is_empty() { Ok(()) } else { Filter::parse(filter, self.fields()).map(drop) }
     }
 }
 
-/// A choice made ready to be applied to many rows.
+/// A [`RowFilter`] compiled for use on many rows.
 #[derive(Debug)]
 pub struct PreparedFilter<'a> {
     choice: &'a RowFilter,
@@ -81,18 +80,18 @@ pub struct PreparedFilter<'a> {
     expression: RowSelection,
 }
 
-/// What of the rows an expression leaves.
+/// The rows that an expression selects.
 #[derive(Debug)]
 enum RowSelection {
     All,
-    /// What a peer sent is no expression: it is told that there are no such rows.
+    /// A peer sent an invalid expression, which matches nothing.
     None,
     Some(Filter),
 }
 
 impl RowFilter {
-    /// Makes it ready. An expression that does not fit takes no rows: whoever took it from a client has tried it
-    /// ([`RowShape::check`]).
+    /// Compiles the filter. An invalid expression matches nothing; the agent that received it has already run
+    /// [`RowShape::check`].
     pub fn ready(&self, subject: RowShape) -> PreparedFilter<'_> {
         let expression = match self.filter.as_str() {
             "" => RowSelection::All,
@@ -101,24 +100,24 @@ impl RowFilter {
         PreparedFilter { choice: self, subject, tags: self.tags.iter().map(|tag| tag.to_lowercase()).collect(), expression }
     }
 
-    /// Whether a few rows may take it long. `(a|b)*a(a|b){200}c` needs 25 ms for the output of one check.
+    /// Whether evaluation may be slow even on a few rows. `(a|b)*a(a|b){200}c` takes 25 ms on one check's output.
     pub fn may_be_slow(&self) -> bool {
         self.filter.contains("matches")
     }
 
-    /// Whether it takes everything, so that no row need be looked at.
+    /// Whether it matches all rows, so that none needs to be evaluated.
     pub fn takes_all(&self) -> bool {
         self.health == HealthFilter::Any && self.tags.is_empty() && self.node_meta.is_empty() && self.filter.is_empty()
     }
 }
 
 impl PreparedFilter<'_> {
-    /// Whether a node is wanted.
+    /// Whether a node matches.
     pub fn takes_node(&self, node: &Node) -> bool {
         self.has_meta(node) && self.takes_record(&NodeRecord { node, datacenter: &self.choice.datacenter })
     }
 
-    /// Whether an instance is wanted. Its checks are those of its node and its own, all of them.
+    /// Whether an instance matches. It must carry all its own and its node's checks.
     pub fn takes_instance(&self, instance: &Instance) -> bool {
         let datacenter = self.choice.datacenter.as_str();
         self.has_meta(&instance.node)
@@ -136,18 +135,18 @@ impl PreparedFilter<'_> {
             }
     }
 
-    /// Whether an instance in the list of its node is wanted.
+    /// Whether an instance in a node's service list matches.
     pub fn takes_service(&self, service: &Service) -> bool {
         self.has_tags(service) && self.takes_record(service)
     }
 
-    /// Whether a check is wanted; `node` is its node where node-meta can be asked for.
+    /// Whether a check matches. `node` is given for queries that support `node-meta`.
     pub fn takes_check(&self, node: Option<&Node>, check: &Check) -> bool {
         node.is_none_or(|node| self.has_meta(node)) && self.takes_record(check)
     }
 
-    /// Whether the expression takes a record: for rows that are not in the catalog, an agent's
-    /// [`crate::model::ServiceSpec`] or a [`super::CheckRecord`].
+    /// Whether the expression matches a record outside the catalog: an agent's [`crate::model::ServiceSpec`] or a
+    /// [`super::CheckRecord`].
     pub fn takes_record(&self, record: &dyn Filterable) -> bool {
         match &self.expression {
             RowSelection::All => true,

@@ -1,4 +1,4 @@
-//! What `filter=` can ask of each shape of row. Indexes, definitions, hashes and tokens cannot be asked for.
+//! The selectors of `filter=` for each kind of row. Indexes, definitions, hashes and tokens cannot be selected.
 
 use crate::filter::{Field, FieldType};
 
@@ -57,7 +57,7 @@ pub(super) const NODE: &[Field] = &[
     Field::new("Meta", FieldType::TextMap),
 ];
 
-/// An instance as its node's list has it.
+/// An instance in a node's service list.
 pub(super) const SERVICE: &[Field] = &[
     text("Kind"),
     text("ID"),

@@ -1,4 +1,4 @@
-//! Whether two answers of one query have the same rows, without keeping the first.
+//! Fingerprints, to compare two results of a query without keeping the first.
 
 use super::{Instance, Rows, WholeNode};
 use crate::state::checks::Check;
@@ -6,12 +6,11 @@ use crate::state::nodes::Node;
 use crate::state::services::Service;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// 128 bits of an answer's rows. A row is told by its key and the index of its last change: the state never has two
-/// rows with both the same.
+/// A 128-bit hash of a result's rows. Each row contributes its key and modify index, which identify its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint(u64, u64);
 
-/// Two hashes at once that begin differently.
+/// Two hashers with different seeds.
 struct DoubleHash(DefaultHasher, DefaultHasher);
 
 impl DoubleHash {
@@ -51,8 +50,8 @@ impl DoubleHash {
 }
 
 impl Fingerprint {
-    /// Of rows of the catalog, sessions, coordinates and prepared queries. `None` for the others: a change of the KV
-    /// store is news whatever it leads to, as in Consul.
+    /// Fingerprints catalog rows, sessions, coordinates and prepared queries. `None` for other rows: as in Consul, any
+    /// KV change ends a blocking query.
     pub(super) fn of(rows: &Rows) -> Option<Fingerprint> {
         let mut digest = DoubleHash::new();
         match rows {
@@ -95,7 +94,7 @@ impl Fingerprint {
         digest.finish()
     }
 
-    /// Of rows whose order follows from their keys. It does not depend on how they are grouped.
+    /// Combines the fingerprints of rows in key order. The result does not depend on how they are grouped.
     pub(super) fn sum(parts: impl Iterator<Item = Fingerprint>) -> Fingerprint {
         parts.fold(Fingerprint(0, 0), |sum, part| Fingerprint(sum.0.wrapping_add(part.0), sum.1.wrapping_add(part.1)))
     }

@@ -1,11 +1,11 @@
-//! The format level that a question needs: it may go to an older server.
+//! The format level that a query requires, since it may be sent to an older server.
 
 use super::Query;
 use crate::model::FormatLevel;
 use crate::state::TxnRead;
 
 impl Query {
-    /// The format level that whoever reads this question, and whoever reads its answer, must know.
+    /// The format level required to decode this query and its result.
     pub fn needs(&self) -> FormatLevel {
         match self {
             Query::NodeBelow { .. } | Query::PreparedBelow { .. } => FormatLevel::new(1),

@@ -1,4 +1,4 @@
-//! Answers about checks, and about instances with theirs.
+//! Health queries: checks, and instances with their checks.
 
 use super::catalog::{PlacedInstance, seats};
 use super::{Answer, CheckHistory, LONG_FROM, RowFilter, RowShape, Rows, VisibleRows};
@@ -9,7 +9,7 @@ use crate::state::{IndexMarks, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The word that asks for checks however they stand.
+/// The state name that matches checks of any status.
 pub(super) const ANY: &str = "any";
 
 /// The instances of a service, each with its node's checks and its own.
@@ -39,7 +39,7 @@ pub(super) fn marks_of_checks(state: &State, name: &str, choice: &RowFilter) -> 
     IndexMarks { index: table.max(changed), changed }
 }
 
-/// The checks that count for a service, with their changes. Those of a node come once, however many instances it has.
+/// The checks that affect a service, with their status changes. Each node check appears once.
 pub(super) fn history(state: &State, name: &str, visible: &dyn VisibleRows) -> Answer {
     let mut checks = BTreeMap::new();
     for seat in seats(state, name).filter(|seat| visible.has_instance(seat.node, seat.service)) {
@@ -53,7 +53,7 @@ pub(super) fn history(state: &State, name: &str, visible: &dyn VisibleRows) -> A
     Answer::new(state.services().marks_of_health(name), Rows::CheckHistories(rows.collect()))
 }
 
-/// The checks that stand so.
+/// The checks with the status `word`.
 pub(super) fn state(state: &State, word: &str, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Checks);
     let by_node = !choice.node_meta.is_empty();
@@ -68,7 +68,7 @@ pub(super) fn state(state: &State, word: &str, choice: &RowFilter) -> Answer {
     Answer::new(marks_of_state(state, choice), Rows::Checks(checks))
 }
 
-/// How many checks stand so. Where they have to be counted, counting stops once the list is long.
+/// The number of checks with the status `word`. If they must be counted, stops once the list is long.
 pub(super) fn count_in(state: &State, word: &str) -> usize {
     match word {
         ANY => state.checks().len(),

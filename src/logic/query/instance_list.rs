@@ -1,7 +1,7 @@
-//! A list of instances whose versions share what they have in common.
+//! A persistent list of instances, with structural sharing between versions.
 //!
-//! The rows stand in *chunks* that never change. Example: one of 10,000 instances changes. The new list has one new
-//! chunk, and pointers to the other 156. Whoever compares, filters or hashes it skips the chunks that it has seen.
+//! Rows are stored in immutable *chunks*. If one of 10,000 instances changes, the new list has one new chunk and
+//! pointers to the other 156. Comparing, filtering and hashing skip the chunks that they have already seen.
 
 use super::Instance;
 use super::fingerprint::Fingerprint;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Index;
 use std::sync::{Arc, OnceLock};
 
-/// The most rows in a chunk that a [`ListBuilder`] makes. A change copies so many, and a pointer for every so many.
+/// Maximum rows per chunk from a [`ListBuilder`]. A change copies one chunk, plus one pointer per chunk.
 pub(super) fn chunk_rows() -> usize {
     bound("shared-answer", 64, 2)
 }
@@ -23,7 +23,7 @@ pub struct InstanceList {
     len: usize,
 }
 
-/// At least one row.
+/// A non-empty run of rows.
 #[derive(Debug, Clone)]
 pub(super) struct InstanceChunk {
     pub(super) rows: Vec<Instance>,
@@ -36,26 +36,26 @@ impl InstanceChunk {
     }
 }
 
-/// Finds a row of one list at once.
+/// A row's position, for constant-time lookup in one list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowPosition {
     chunk: u32,
     row: u32,
 }
 
-/// A part of two lists that are compared.
+/// One segment of the diff between two lists.
 #[derive(Debug)]
 pub struct ListStretch<'a> {
     /// Rows that only the older list is known to have.
     pub old: Vec<&'a Instance>,
     /// What the newer list has in their place. Most of these rows may be the same.
     pub new: Vec<&'a Instance>,
-    /// How many rows follow that both lists share.
+    /// Number of shared rows that follow.
     pub shared: usize,
 }
 
 impl InstanceList {
-    /// One without rows.
+    /// The empty list.
     pub const EMPTY: &'static InstanceList = &InstanceList { chunks: Vec::new(), len: 0 };
 
     pub(super) fn of_chunks(chunks: impl IntoIterator<Item = Arc<InstanceChunk>>) -> InstanceList {
@@ -67,12 +67,12 @@ impl InstanceList {
         &self.chunks
     }
 
-    /// How many rows it has.
+    /// Number of rows.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it has none.
+    /// Whether the list is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -87,7 +87,7 @@ impl InstanceList {
         self.chunks.iter().flat_map(|chunk| &chunk.rows)
     }
 
-    /// All rows, each with what finds it again.
+    /// All rows with their positions.
     pub fn positions(&self) -> impl Iterator<Item = (RowPosition, &Instance)> {
         let chunks = self.chunks.iter().zip(0..);
         chunks.flat_map(|(rows, chunk)| rows.rows.iter().zip(0..).map(move |(instance, row)| (RowPosition { chunk, row }, instance)))
@@ -101,7 +101,7 @@ impl InstanceList {
         rows
     }
 
-    /// Lets `change` do anything with the rows. Afterwards none is shared.
+    /// Lets `change` modify the rows freely. Afterwards none is shared.
     pub fn change<T>(&mut self, change: impl FnOnce(&mut Vec<Instance>) -> T) -> T {
         let mut rows = std::mem::take(self).into_vec();
         let result = change(&mut rows);
@@ -109,13 +109,13 @@ impl InstanceList {
         result
     }
 
-    /// How many rows at the start are `before` something, as [`slice::partition_point`] tells.
+    /// Number of leading rows for which `before` is true, like [`slice::partition_point`].
     pub(super) fn count_before(&self, before: impl Fn(&Instance) -> bool) -> usize {
         let (whole, rest) = self.chunks.split_at(self.chunks.partition_point(|chunk| chunk.rows.last().is_some_and(&before)));
         whole.iter().map(|chunk| chunk.rows.len()).sum::<usize>() + rest.first().map_or(0, |chunk| chunk.rows.partition_point(before))
     }
 
-    /// Both lists from start to end, without visiting the rows that they share.
+    /// Diffs two lists without visiting the rows that they share.
     pub fn stretches_to<'a>(&'a self, newer: &'a InstanceList) -> Vec<ListStretch<'a>> {
         let rows = |chunks: &'a [Arc<InstanceChunk>]| chunks.iter().flat_map(|chunk| &chunk.rows).collect::<Vec<_>>();
         let (mut stretches, mut old, mut unmatched) = (Vec::<ListStretch<'a>>::new(), &self.chunks[..], 0);
@@ -140,7 +140,7 @@ impl InstanceList {
     }
 }
 
-/// Makes a list out of an older one, going through that once.
+/// Builds a list from an older one in a single pass.
 #[derive(Debug)]
 pub struct ListBuilder<'a> {
     /// What is left of the older list: the rest of one chunk, then whole ones.
@@ -153,17 +153,17 @@ pub struct ListBuilder<'a> {
 }
 
 impl<'a> ListBuilder<'a> {
-    /// Begins before the first row of `old`.
+    /// Starts before the first row of `old`.
     pub fn new(old: &'a InstanceList) -> ListBuilder<'a> {
         ListBuilder { begun: &[], left: &old.chunks, chunks: Vec::with_capacity(old.chunks.len() + 1), loose: Vec::new(), copied: 0 }
     }
 
-    /// Takes over the next `count` rows; `None` if there are fewer.
+    /// Keeps the next `count` rows; `None` if there are fewer.
     pub fn keep(&mut self, mut count: usize) -> Option<()> {
         let (small, most) = (chunk_rows() / 4, chunk_rows());
         while count > 0 {
             match self.left.split_first() {
-                // Small pieces are joined with their neighbours, or the list would crumble into single rows.
+                // Merge small pieces with their neighbours, or the list would fragment into single rows.
                 Some((chunk, left))
                     if self.begun.is_empty()
                         && (small..=count.min(most)).contains(&chunk.rows.len())
@@ -183,7 +183,7 @@ impl<'a> ListBuilder<'a> {
         Some(())
     }
 
-    /// Leaves out the next `count` rows; `None` if there are fewer.
+    /// Drops the next `count` rows; `None` if there are fewer.
     pub fn skip(&mut self, mut count: usize) -> Option<()> {
         while count > 0 {
             count -= self.next_rows(count)?.len();
@@ -191,7 +191,7 @@ impl<'a> ListBuilder<'a> {
         Some(())
     }
 
-    /// Leaves out the next row, and shows it.
+    /// Drops the next row and returns it.
     pub fn take(&mut self) -> Option<&'a Instance> {
         self.next_rows(1)?.first()
     }
@@ -201,7 +201,7 @@ impl<'a> ListBuilder<'a> {
         self.loose.push(row);
     }
 
-    /// The new list, and how many of its rows are not shared with the older. `None` if rows of that one are left.
+    /// The new list, and the number of rows not shared with the old one. `None` if the old one was not fully consumed.
     pub fn finish(mut self) -> Option<(InstanceList, usize)> {
         self.close_chunks();
         (self.begun.is_empty() && self.left.is_empty()).then(|| (InstanceList::of_chunks(self.chunks), self.copied))
@@ -264,7 +264,7 @@ impl std::fmt::Debug for InstanceList {
     }
 }
 
-/// Between agents it is a plain sequence.
+/// Serialized as a plain sequence.
 impl Serialize for InstanceList {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let mut sequence = to.serialize_seq(Some(self.len))?;

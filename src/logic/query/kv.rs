@@ -1,11 +1,11 @@
-//! Answers from the KV store.
+//! KV queries.
 
 use super::{Answer, Rows};
 use crate::model::Key;
 use crate::state::kv::{Entry, Kv};
 use std::sync::Arc;
 
-/// One entry, if it is there.
+/// The entry of `key`, if it exists.
 pub(super) fn entry(kv: &Kv, key: &Key) -> Answer {
     Answer::new(kv.marks_of_key(key), Rows::Entry(kv.get(key).cloned()))
 }
@@ -18,7 +18,7 @@ pub(in crate::logic) fn list(kv: &Kv, prefix: &Key, is_visible: impl Fn(&Key) ->
     Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Entries(entries).into(), filtered }
 }
 
-/// The visible names below a prefix. A folder is listed if a key in it is visible.
+/// The visible keys under a prefix. A directory is listed if any key in it is visible.
 pub(in crate::logic) fn keys(kv: &Kv, prefix: &Key, separator: &Key, is_visible: impl Fn(&Key) -> bool) -> Answer {
     let (mut latest, mut filtered) = (0, false);
     let mut keys: Vec<Key> = Vec::new();
@@ -33,7 +33,7 @@ pub(in crate::logic) fn keys(kv: &Kv, prefix: &Key, separator: &Key, is_visible:
     Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Keys(keys).into(), filtered }
 }
 
-/// Sets `filtered` when it passes over an entry.
+/// Sets `filtered` when it skips an entry.
 fn visible<'a>(
     kv: &'a Kv,
     prefix: &'a Key,

@@ -1,4 +1,5 @@
-//! A read: the question, what it waits for, and its answer from a view. Questions and answers travel between agents.
+//! Reads of the replicated state: queries, the topics that they block on, and their results. Queries and results are
+//! also sent between agents.
 
 mod acl;
 mod answer;
@@ -45,7 +46,7 @@ use crate::state::{State, TxnRead};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// One question to the replicated state.
+/// A read of the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Query {
     /// One key with its value.
@@ -55,140 +56,141 @@ pub enum Query {
     },
     /// Every key with this prefix, with its value.
     KvList {
-        /// Text that the keys begin with.
+        /// The prefix to list.
         prefix: Key,
     },
     /// The names of the keys with this prefix.
     KvKeys {
-        /// Text that the keys begin with.
+        /// The prefix to list.
         prefix: Key,
-        /// Names end with the first of these after the prefix, and each is given once. Empty: names are given whole.
+        /// Keys are cut after the first separator that follows the prefix, and deduplicated. If empty, whole keys are
+        /// returned.
         separator: Key,
     },
     /// The nodes of the catalog.
     CatalogNodes {
-        /// Which of them.
+        /// Filter on the nodes.
         choice: RowFilter,
     },
     /// The names of services with the tags their instances have.
     CatalogServices {
-        /// Which instances count.
+        /// Filter on the instances.
         choice: RowFilter,
     },
     /// The instances of a service, healthy or not.
     CatalogService {
-        /// Its name, compared without case.
+        /// Service name, case-insensitive.
         service: String,
-        /// Which of them.
+        /// Filter on the instances.
         choice: RowFilter,
     },
     /// A node and its instances.
     CatalogNode {
-        /// Its name, compared without case, or its id, or two characters or more that only its id begins with.
+        /// Node name (case-insensitive), ID, or unique ID prefix of at least two characters.
         node: String,
-        /// Which instances.
+        /// Filter on the instances.
         choice: RowFilter,
     },
     /// The instances of a service with their nodes and checks.
     HealthService {
-        /// Its name, compared without case.
+        /// Service name, case-insensitive.
         service: String,
-        /// Which of them.
+        /// Filter on the instances.
         choice: RowFilter,
     },
     /// The checks of a service's instances.
     HealthChecks {
-        /// Its name, compared without case.
+        /// Service name, case-insensitive.
         service: String,
-        /// Which of them.
+        /// Filter on the checks.
         choice: RowFilter,
     },
-    /// The checks that stand so.
+    /// The checks with a given status.
     HealthState {
-        /// A word, or `any`.
+        /// A status, or `any`.
         state: String,
-        /// Which of them.
+        /// Filter on the checks.
         choice: RowFilter,
     },
     /// The checks of one node and its instances.
     HealthNode {
-        /// Its name, compared without case.
+        /// Node name, case-insensitive.
         node: String,
-        /// Which of them.
+        /// Filter on the checks.
         choice: RowFilter,
     },
-    /// Everything the catalog has of one node, for the agent that puts it right.
+    /// A node with its instances and checks, for anti-entropy.
     WholeNode {
-        /// Its name, compared without case.
+        /// Node name, case-insensitive.
         node: String,
     },
-    /// Who has an address: the first node, or else the first instance.
+    /// Reverse lookup: the first node with an address, or else the first instance.
     AtAddress {
         /// The address to look for.
         address: IpAddr,
     },
-    /// Everything the catalog has, node by node.
+    /// The whole catalog, by node.
     WholeCatalog,
     /// Autopilot's settings.
     AutopilotConfiguration,
-    /// Where nodes lie in the network.
+    /// Network coordinates.
     Coordinates {
-        /// Which of them, by names compared without case; `None` is all that are known.
+        /// Node names, case-insensitive; `None` for all.
         nodes: Option<Vec<String>>,
     },
-    /// Prepared queries as they are kept.
+    /// The definitions of prepared queries.
     PreparedQueries {
         /// Only the one with this id.
         id: Option<String>,
     },
-    /// The instances that a prepared query finds.
+    /// Executes a prepared query.
     ExecutePrepared {
         /// Its id or name.
         name: String,
-        /// How it is carried out.
+        /// Execution parameters.
         execution: Execution,
     },
-    /// The instances that a prepared query of another datacenter finds here.
+    /// Executes a prepared query that another datacenter has failed over to this one.
     ExecuteForOther {
-        /// What it asks for.
+        /// The instances to select.
         query: Box<ServiceQuery>,
-        /// How it is carried out.
+        /// Execution parameters.
         execution: Execution,
     },
-    /// What a prepared query says when it is asked by this name.
+    /// Renders a prepared query for a name without executing it.
     ExplainPrepared {
         /// Its id or name.
         name: String,
-        /// The segment of the agent that was asked.
+        /// The segment of the agent that received the request.
         segment: String,
     },
-    /// What a key was as of an index. Of the past an answer may be that it is not remembered.
+    /// A key as of a past index, which may be outside the retained history.
     KvAt {
         /// The key to read.
         key: Key,
-        /// The index.
+        /// The index to read at.
         at: Index,
     },
-    /// What every key with this prefix was as of an index.
+    /// The keys under a prefix as of a past index.
     KvListAt {
-        /// Text that the keys begin with.
+        /// The prefix to list.
         prefix: Key,
-        /// The index.
+        /// The index to read at.
         at: Index,
     },
-    /// How a key came to be what it is.
+    /// The retained changes of a key.
     KvHistory {
         /// The key whose changes are asked for.
         key: Key,
     },
-    /// What changed among the keys with this prefix, the oldest first, as much as goes into one answer.
+    /// One page of the changes under a prefix, oldest first.
     KvChanges {
-        /// Text that the keys begin with.
+        /// The prefix to follow.
         prefix: Key,
-        /// Behind this index.
+        /// Only changes after this index.
         after: Index,
     },
-    /// When anything was last changed.
+    /// The index of the last change to the state.
     LastChange,
     /// One session.
     Session {
@@ -199,41 +201,41 @@ pub enum Query {
     Sessions,
     /// The sessions of one node.
     SessionsOfNode {
-        /// Its name, compared without case.
+        /// Node name, case-insensitive.
         node: String,
     },
-    /// A transaction that changes nothing, on one view. It does not wait.
+    /// A read-only transaction on one view. It never blocks.
     Txn {
         /// Its operations.
         reads: Vec<TxnRead>,
     },
-    /// One of the nodes whose names lie below this one, as DNS sees them: `db.example.com` lies below `com`.
+    /// Any node whose name is a DNS subdomain of `name`: `db.example.com` is below `com`.
     NodeBelow {
-        /// The end of their names, compared without case.
+        /// The suffix, case-insensitive.
         name: String,
     },
-    /// One of the prepared queries whose names lie below this one.
+    /// Any prepared query whose name is a DNS subdomain of `name`.
     PreparedBelow {
-        /// The end of their names, compared without case.
+        /// The suffix, case-insensitive.
         name: String,
     },
     /// Tokens, policies or roles.
     Acl(AclQuery),
-    /// A view of a subscription, as the holder of a token sees it.
+    /// A subscription's view, filtered for a token.
     ViewOf {
         /// The token's secret.
         token: Secret,
-        /// What it shows.
+        /// The view to read.
         view: Box<ServiceView>,
     },
     /// The checks of a service's instances and of their nodes, with their last changes.
     HealthHistory {
-        /// Its name, compared without case.
+        /// Service name, case-insensitive.
         service: String,
     },
 }
 
-/// What a subscription can show of services. It is no [`Query`], so that queries cannot nest without end.
+/// The service views that a subscription supports. A separate type from [`Query`], so that queries cannot nest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ServiceView {
     /// The instances of this service with their health.
@@ -245,7 +247,7 @@ pub enum ServiceView {
 }
 
 impl ServiceView {
-    /// The query that has the same answer.
+    /// The equivalent query.
     pub fn query(&self) -> Query {
         match self.clone() {
             ServiceView::Health(service) => Query::HealthService { service, choice: RowFilter::default() },
@@ -256,8 +258,7 @@ impl ServiceView {
 }
 
 impl Query {
-    /// What changes when the answer does: a blocking query that has looked at `state` waits on these, and asks anew
-    /// after it looked again.
+    /// The topics that a blocking query waits on after reading `state`. They must be recomputed after each evaluation.
     pub fn topics(&self, state: &State) -> Vec<Topic> {
         match self {
             Query::KvGet { key } => vec![Topic::Key(key.clone())],
@@ -291,8 +292,7 @@ impl Query {
     }
 }
 
-/// A node that is found by its name waits on that name; what may be an id waits for every node that could be meant, and
-/// on the one that is.
+/// A lookup by name waits on that name. A possible ID waits on every node that could match, and on the one that does.
 fn topics_of_node(text: &str, state: &State) -> Vec<Topic> {
     let mut topics = vec![Topic::Node(fold(text))];
     if state.nodes().get(text).is_none() && state.nodes().may_be_id(text) {

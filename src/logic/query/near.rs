@@ -1,4 +1,4 @@
-//! Where nodes lie, and who is nearest (`near=`).
+//! Network coordinate queries and sorting by distance (`near=`).
 
 use super::{Answer, Rows, VisibleRows};
 use crate::model::Coordinate;
@@ -22,16 +22,15 @@ pub(super) fn coordinates(state: &State, nodes: Option<&[String]>, visible: &dyn
     Answer::new(table.marks(), Rows::Located(rows))
 }
 
-/// Sorts rows by the round trip from node `from` to theirs, its own first, then the nearest; those of which nobody
-/// knows where they are come last. Rows that are equally far keep their order, and all of them do if nobody knows where
-/// `from` is.
+/// Stable sort by estimated round-trip time from the node `from`: its own rows first, and nodes without a coordinate
+/// last. Does nothing if `from` has no coordinate.
 pub fn sort_by_distance<T>(rows: &mut [T], from: &str, located: &[Arc<Located>], node: impl Fn(&T) -> &str) {
     let coordinates: BTreeMap<Arc<str>, Coordinate> = located.iter().map(|row| (fold(row.node.as_str()), row.coordinate)).collect();
     let from = fold(from);
     let Some(origin) = coordinates.get(&from) else { return };
     rows.sort_by_cached_key(|row| {
         let there = fold(node(row));
-        // By its coordinate a node is as far from itself as the network is from it, and back.
+        // By coordinates, a node's distance to itself is twice its height and not zero.
         if there == from { Some(0) } else { coordinates.get(&there).map(|there| origin.distance(there).as_nanos()) }.unwrap_or(u128::MAX)
     });
 }

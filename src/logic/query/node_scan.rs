@@ -1,4 +1,4 @@
-//! Queries that filter rows from all over the catalog, answered for one node at a time.
+//! Catalog-wide filter queries, evaluated one node at a time.
 
 use super::catalog::{self, seats_at};
 use super::{Instance, PreparedFilter, Query, RowFilter, RowShape, Rows, health};
@@ -8,11 +8,11 @@ use crate::state::{IndexMarks, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A query whose answer is the sum of what each node gives to it.
+/// A query whose result is the union of per-node contributions.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeScan<'a> {
     rows: ScannedRows<'a>,
-    /// Which of the rows are wanted.
+    /// The filter on its rows.
     pub choice: &'a RowFilter,
 }
 
@@ -27,12 +27,12 @@ enum ScannedRows<'a> {
 }
 
 impl Query {
-    /// `None` unless it is such a query, goes through many rows in `state`, and may leave out most of them: by its
-    /// filter, or because its reader `is_restricted`.
+    /// The query as a node scan, if it visits many rows in `state` and may drop most of them, by its filter or because
+    /// the reader `is_restricted`.
     pub fn node_scan(&self, state: &State, is_restricted: bool) -> Option<NodeScan<'_>> {
         let (rows, choice, count) = match self {
             Query::CatalogNodes { choice } => (ScannedRows::Nodes, choice, state.nodes().len()),
-            // Without a filter the state has the names ready.
+            // Without a filter the state already has the list of names.
             Query::CatalogServices { choice } if !choice.takes_all() => (ScannedRows::ServiceNames, choice, state.services().len()),
             Query::HealthState { state: word, choice } => (ScannedRows::ChecksIn(word), choice, health::count_in(state, word)),
             Query::HealthChecks { service, choice } => (ScannedRows::ChecksOf(service), choice, state.services().count_named(service)),
@@ -52,12 +52,12 @@ impl NodeScan<'_> {
         }
     }
 
-    /// Where `state` stands among the changes that matter to it.
+    /// The position of `state` in the relevant change log.
     pub fn cursor(&self, state: &State) -> ChangeCursor {
         if let ScannedRows::ChecksOf(service) = self.rows { state.service_cursor(service) } else { state.catalog_cursor() }
     }
 
-    /// How current its answer is.
+    /// Index marks of the result.
     pub fn marks(&self, state: &State) -> IndexMarks {
         let marks = match self.rows {
             ScannedRows::Nodes => IndexMarks::at(state.nodes().index()),
@@ -68,7 +68,7 @@ impl NodeScan<'_> {
         marks.at_least(state.restored_at())
     }
 
-    /// The names, in lower case, of all nodes that may give it anything.
+    /// The lowercase names of all nodes that may contribute rows.
     pub fn nodes(&self, state: &State) -> BTreeSet<Arc<str>> {
         let names: BTreeSet<&str> = match self.rows {
             ScannedRows::ChecksOf(service) => state.services().named(service).map(|row| row.folded_node()).collect(),
@@ -77,8 +77,8 @@ impl NodeScan<'_> {
         names.into_iter().map(Arc::from).collect()
     }
 
-    /// What `chooser` takes of the node `name`, which need not be there, and how many rows it saw. A service is named
-    /// once for each list of tags.
+    /// The rows of node `name`, which need not exist, that match `chooser`, and the number visited. A service appears
+    /// once per distinct tag list.
     pub fn rows_of(&self, state: &State, name: &Arc<str>, chooser: &PreparedFilter<'_>) -> (Rows, usize) {
         let (node, mut seen) = (state.nodes().at(name), 1);
         let takes_check = |check: &&Arc<_>| chooser.takes_check(node.map(|node| &**node), check);

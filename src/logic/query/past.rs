@@ -1,4 +1,4 @@
-//! Answers about the past of keys, as far as this server remembers it.
+//! Point-in-time KV reads and change feeds, within this server's retained history.
 
 use super::{Answer, Rows};
 use crate::model::simulation::{bound, reached};
@@ -6,31 +6,31 @@ use crate::model::{Index, Key};
 use crate::state::kv::{History, HistoryWindow};
 use crate::state::{IndexMarks, State};
 
-/// Changes of one answer; those of the last command come whole.
+/// Changes per page. The changes of one command are never split.
 const MAX_CHANGES: usize = 1_000;
 
 fn window(state: &State) -> HistoryWindow {
     HistoryWindow { oldest: state.kv().history().since(), newest: state.last_change() }
 }
 
-/// An answer as of `index`, if that is remembered.
+/// A result as of `index`, if that is within the history.
 fn as_of(state: &State, index: Index, rows: impl FnOnce(&History) -> Rows) -> Answer {
     let window = window(state);
     let rows = if (window.oldest..=window.newest).contains(&index) { rows(state.kv().history()) } else { Rows::OutsideWindow(window) };
     Answer::new(IndexMarks::at(window.newest), rows)
 }
 
-/// What a key was.
+/// A key as of `index`.
 pub(super) fn entry(state: &State, key: &Key, index: Index) -> Answer {
     as_of(state, index, |history| Rows::Entry(history.entry_at(key, index, state.kv().get(key))))
 }
 
-/// What the keys below a prefix were.
+/// The keys under a prefix as of `index`.
 pub(super) fn list(state: &State, prefix: &Key, index: Index) -> Answer {
     as_of(state, index, |history| Rows::Entries(history.entries_at(prefix, index, state.kv().below(prefix))))
 }
 
-/// How a key came to be what it is.
+/// The retained changes of a key.
 pub(super) fn of_key(state: &State, key: &Key) -> Answer {
     let window = window(state);
     let changes = state.kv().history().of_key(key).collect();

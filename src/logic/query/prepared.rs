@@ -1,4 +1,4 @@
-//! Prepared queries carried out: what a name leads to, and the instances it asks for.
+//! Execution of prepared queries: name resolution and instance selection.
 
 use super::catalog::seats;
 use super::{Answer, Instance, InstanceList, Rows, VisibleRows, sort_by_distance};
@@ -9,67 +9,67 @@ use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 
-/// How far a node that instances are sorted by is looked for among them, to be put first.
+/// How many leading instances are searched for the `near` node, to move it to the front.
 const NEAREST: usize = 10;
 
-/// How a prepared query is carried out, beside what it says itself.
+/// Per-request parameters for executing a prepared query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Execution {
-    /// At most so many instances; 0 is all.
+    /// Maximum instances; 0 for no limit.
     pub limit: u64,
-    /// The node to sort by (`near=`), before the query's own; empty if none was named. `_agent` and `_ip` stand for the
-    /// next two.
+    /// The node to sort by (`near=`), overriding the query's own; may be empty. `_agent` and `_ip` refer to the next
+    /// two fields.
     pub near: String,
-    /// The node of the agent that was asked.
+    /// The node of the agent that received the request.
     pub agent: String,
     /// The client's address.
     pub client: String,
-    /// The segment of the agent that was asked.
+    /// The segment of the agent that received the request.
     pub segment: String,
-    /// Instances come in an order drawn from this.
+    /// Seed for shuffling the instances.
     pub seed: u64,
 }
 
-/// What a prepared query found.
+/// The result of a prepared query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PreparedResult {
-    /// What it asks for, filled in if it is a template.
+    /// The service query, rendered if it is a template.
     pub query: ServiceQuery,
     /// Its DNS TTL; empty if it has none.
     pub dns_ttl: String,
-    /// The instances.
+    /// The matching instances.
     pub instances: InstanceList,
 }
 
 impl PreparedResult {
-    /// Whether other datacenters are to be asked.
+    /// Whether to fail over to other datacenters.
     pub fn wants_failover(&self) -> bool {
         self.instances.is_empty() && (self.query.nearest_n > 0 || !self.query.datacenters.is_empty())
     }
 }
 
-/// Why a prepared query was not carried out.
+/// Why a prepared query was not executed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum NotExecuted {
-    /// There is none of this id or name.
+    /// No query has this ID or name.
     #[error("Query not found")]
     NotFound,
     /// It is a template, which needs a name.
     #[error("prepared query templates can only be resolved up by name, not by ID")]
     TemplateById,
-    /// Its template cannot be read.
+    /// Its template cannot be rendered.
     #[error("{0}")]
     Unreadable(String),
 }
 
-/// A prepared query with its template filled in.
+/// A prepared query with its template rendered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ResolvedQuery {
-    /// Its id.
+    /// The query's ID.
     pub id: String,
-    /// What it says.
+    /// The rendered definition.
     pub spec: QuerySpec,
-    /// When it came to be and when it last changed.
+    /// Create and modify index.
     pub indexes: (u64, u64),
 }
 
@@ -89,12 +89,12 @@ pub(super) fn below(state: &State, name: &str) -> Answer {
     Answer::new(IndexMarks::at(queries.index()), Rows::PreparedQueries(queries.below(name).cloned().into_iter().collect()))
 }
 
-/// What the query with this id or name says.
+/// Renders the query with this ID or name.
 pub(super) fn explain(state: &State, name: &str, segment: &str) -> Answer {
     Answer::new(IndexMarks::at(1), Rows::Explained(resolve(state, name, segment).map(Box::new)))
 }
 
-/// The instances that the query with this id or name asks for.
+/// Executes the query with this ID or name.
 pub(super) fn execute(state: &State, name: &str, execution: &Execution, visible: &dyn VisibleRows) -> Answer {
     let executed = resolve(state, name, &execution.segment).map(|ResolvedQuery { spec, .. }| {
         let QuerySpec { service, dns_ttl, .. } = spec;
@@ -103,7 +103,7 @@ pub(super) fn execute(state: &State, name: &str, execution: &Execution, visible:
     Answer::new(IndexMarks::at(1), Rows::Executed(executed))
 }
 
-/// The instances that a query of another datacenter asks for.
+/// Executes a query from another datacenter.
 pub(super) fn execute_for_other(state: &State, query: &ServiceQuery, execution: &Execution, visible: &dyn VisibleRows) -> Answer {
     Answer::new(IndexMarks::at(1), Rows::Executed(Ok(Box::new(run(state, query.clone(), String::new(), execution, visible)))))
 }
@@ -153,7 +153,7 @@ fn origin<'a>(state: &'a State, near: &'a str, execution: &'a Execution, visible
 }
 
 fn instances(state: &State, query: &ServiceQuery) -> Vec<Instance> {
-    // It asks for members of a service mesh. A plain instance would not speak the TLS that the caller expects.
+    // The query wants service mesh instances. A plain one would not speak the mTLS that the caller expects.
     if query.connect {
         return Vec::new();
     }
@@ -169,7 +169,7 @@ fn instances(state: &State, query: &ServiceQuery) -> Vec<Instance> {
         .collect()
 }
 
-/// Tags that must be there, and tags that must not, in lower case.
+/// Required and excluded tags, in lower case.
 struct TagFilter {
     required: Vec<String>,
     forbidden: Vec<String>,

@@ -1,5 +1,4 @@
-//! Rows as `filter=` sees them. Fields are borrowed from the rows; only a node's id has to be written down first, on
-//! the stack.
+//! Adapters that expose rows to `filter=`. Fields are borrowed; only a node ID is formatted, on the stack.
 
 use super::Instance;
 use super::fields::PROXY;
@@ -12,7 +11,7 @@ use serde_json::Value as Json;
 
 type Predicate<'j> = &'j mut dyn FnMut(FieldValue<'_>) -> bool;
 
-/// A node of a datacenter, which its row does not say.
+/// A node with its datacenter, which the row does not store.
 pub(super) struct NodeRecord<'a> {
     pub(super) node: &'a Node,
     pub(super) datacenter: &'a str,
@@ -62,7 +61,7 @@ impl Filterable for Service {
     }
 }
 
-/// A registration of an agent.
+/// A local service registration.
 impl Filterable for ServiceSpec {
     fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
         let mesh = self.mesh.as_deref();
@@ -143,7 +142,7 @@ fn test_proxy(mesh: Option<&Mesh>, predicate: Predicate<'_>) -> bool {
     predicate(FieldValue::Record(&JsonRecord { fields: PROXY, json: json.as_ref() }))
 }
 
-/// A JSON object read by a list of fields. What it does not have is empty, zero or false, as in Go.
+/// A JSON object with a field list. Missing fields read as Go's zero values.
 struct JsonRecord<'a> {
     fields: &'static [Field],
     json: Option<&'a Json>,
@@ -190,32 +189,32 @@ impl Filterable for Check {
     }
 }
 
-/// A check's fields from wherever they are: an agent's own checks are not rows of the catalog.
+/// A check's fields, borrowed from a catalog row or from a local check.
 #[derive(Debug, Clone, Copy)]
 pub struct CheckRecord<'a> {
-    /// Its node.
+    /// The node's name.
     pub node: &'a str,
     /// Unique on its node.
     pub id: &'a str,
-    /// A name that people read; the id is what counts.
+    /// Display name.
     pub name: &'a str,
-    /// How it stands, as clients see it.
+    /// The status as shown to clients.
     pub status: &'a str,
-    /// What it is about.
+    /// Free-form notes.
     pub notes: &'a str,
-    /// What it said last.
+    /// The latest output.
     pub output: &'a str,
-    /// The instance it belongs to; empty for a check of the node.
+    /// The instance's ID; empty for a node check.
     pub service_id: &'a str,
-    /// The service it belongs to.
+    /// The service's name.
     pub service_name: &'a str,
     /// The tags of its instance.
     pub service_tags: TextList<'a>,
-    /// What it does (`http`, `ttl`, ..).
+    /// The check type (`http`, `ttl`, ..).
     pub kind: &'a str,
-    /// Time between runs as clients see it.
+    /// The interval as shown to clients.
     pub interval: &'a str,
-    /// How long a run may take, as clients see it.
+    /// The timeout as shown to clients.
     pub timeout: &'a str,
 }
 
@@ -257,7 +256,7 @@ impl Filterable for HealthRecord<'_> {
     }
 }
 
-/// An instance as `catalog/service` shows it: the node's fields, and the service's behind the word `Service`.
+/// An instance as `catalog/service` shows it: the node's fields, and the service's with the prefix `Service`.
 pub(super) struct FlatRecord<'a> {
     pub(super) node: &'a Node,
     pub(super) service: &'a Service,

@@ -1,48 +1,48 @@
-//! The rows that a filter took from a list, kept chunk by chunk so that the next version is filtered where it differs.
+//! Caches a filter's result per chunk, so that only changed chunks of the next list version are filtered.
 
 use super::instance_list::InstanceChunk;
 use super::{Instance, InstanceList};
 use std::sync::{Arc, Weak};
 
-/// What a row of an answer is reckoned: the pointers to what the state holds anyway.
+/// Estimated size of a result row, which only points into the state.
 pub const ROW_BYTES: usize = 96;
 
-/// What becomes of a row.
+/// A filter's decision on a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowVerdict {
-    /// It is in the answer.
+    /// Included in the result.
     Taken,
-    /// It was not asked for.
+    /// Does not match the filter.
     Unwanted,
-    /// The reader may not see it, and is told that there is such a row.
+    /// Hidden by ACLs; the result is flagged as filtered.
     Hidden,
 }
 
-/// What one filter made of one version of a list. It is of use only with the same filter.
+/// One filter's result on one version of a list. Valid only with the same filter.
 #[derive(Debug, Default)]
 pub struct Selection(Vec<FilteredChunk>);
 
 #[derive(Debug, Clone)]
 struct FilteredChunk {
-    /// Keeps its address from being used again, but not its rows alive.
+    /// Prevents reuse of the chunk's address without keeping its rows alive.
     source: Weak<InstanceChunk>,
     taken: Option<Arc<InstanceChunk>>,
     hides_rows: bool,
 }
 
 impl Selection {
-    /// How many rows of `list` have yet to be judged.
+    /// Number of rows in `list` that still have to be evaluated.
     pub fn rows_to_judge(&self, list: &InstanceList) -> usize {
         self.paired_with(list).filter(|(_, known)| known.is_none()).map(|(chunk, _)| chunk.rows.len()).sum()
     }
 
-    /// The same filter on another version of the list.
+    /// Applies the same filter to another version of the list.
     #[must_use]
     pub fn of_version(&self, list: &InstanceList, judge: impl Fn(&Instance) -> RowVerdict) -> Selection {
         Selection(self.paired_with(list).map(|(chunk, known)| known.cloned().unwrap_or_else(|| filtered(chunk, &judge))).collect())
     }
 
-    /// The rows that were taken.
+    /// The matching rows.
     pub fn taken(&self) -> InstanceList {
         InstanceList::of_chunks(self.0.iter().filter_map(|chunk| chunk.taken.clone()))
     }
@@ -52,7 +52,7 @@ impl Selection {
         self.0.iter().any(|chunk| chunk.hides_rows)
     }
 
-    /// The memory that it takes beside its list.
+    /// Memory use in bytes, excluding the list.
     pub fn bytes(&self) -> usize {
         let own = self.0.iter().filter_map(|chunk| chunk.taken.as_ref().filter(|taken| Arc::as_ptr(taken) != chunk.source.as_ptr()));
         size_of_val(&self.0[..]) + own.map(|taken| size_of::<InstanceChunk>() + taken.rows.len() * ROW_BYTES).sum::<usize>()

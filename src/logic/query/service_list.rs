@@ -1,4 +1,4 @@
-//! All instances of a large service, brought from one state to another by what changed in between.
+//! The instance list of a large service, updated incrementally from one state to another.
 
 use super::instance_list::chunk_rows;
 use super::{Instance, InstanceList, ListBuilder, Query, RowFilter, RowShape};
@@ -37,7 +37,7 @@ impl ListSubject {
 }
 
 impl Query {
-    /// The list that this query chooses from, if it asks for the instances of a service that is large in `state`.
+    /// The list that this query filters, if it reads the instances of a service that is large in `state`.
     pub fn large_list(&self, state: &State) -> Option<(ListSubject, &RowFilter)> {
         let (Query::HealthService { service, choice } | Query::CatalogService { service, choice }) = self else { return None };
         let with_checks = matches!(self, Query::HealthService { .. });
@@ -52,31 +52,31 @@ pub struct ServiceList {
     pub subject: ListSubject,
     /// By node and ID.
     pub instances: InstanceList,
-    /// How current an answer is that is made of it.
+    /// Index marks for results derived from it.
     pub marks: IndexMarks,
     cursor: ChangeCursor,
 }
 
-/// The rows of a list that another state has otherwise, and their place.
+/// A range of rows that differs in another state, and the change responsible.
 type Difference = (Range<usize>, ChangedPlace);
 
 /// How a [`ServiceList`] is going to be made.
 #[derive(Debug)]
 pub struct ListPlan {
     subject: ListSubject,
-    /// A list of another state, and what differs there.
+    /// A list from another state, with its differences.
     base: Option<(Arc<ServiceList>, Vec<Difference>)>,
-    /// About how many rows it will copy.
+    /// Estimated rows to copy.
     pub rows: usize,
 }
 
 impl ServiceList {
-    /// Whether it shows `state`.
+    /// Whether the list is current for `state`.
     pub fn is_of(&self, state: &State) -> bool {
         self.cursor.position() == state.service_cursor(&self.subject.service).position()
     }
 
-    /// Whether it shows a later state than `other`.
+    /// Whether it reflects a later state than `other`.
     pub fn is_newer_than(&self, other: &ServiceList) -> bool {
         self.cursor.position() > other.cursor.position()
     }
@@ -96,7 +96,8 @@ impl ServiceList {
 }
 
 impl ListPlan {
-    /// For the list in `state`: out of `known`, which has the same subject, if the changes in between are remembered.
+    /// Plans the list for `state`. Starts from `known`, which must have the same subject, if the changes in between are
+    /// tracked.
     pub fn new(subject: ListSubject, known: Option<Arc<ServiceList>>, state: &State) -> ListPlan {
         let base = known.and_then(|known| known.differences(state).map(|differences| (known, differences)));
         let instances = state.services().count_named(&subject.service);
@@ -107,7 +108,7 @@ impl ListPlan {
         ListPlan { subject, base, rows }
     }
 
-    /// Makes the list, and tells how many rows it copied. `state` is the one that it was planned for.
+    /// Builds the list and returns the number of rows copied. `state` must be the one that it was planned for.
     pub fn carry_out(self, state: &State) -> (ServiceList, usize) {
         let ListPlan { subject, base, .. } = self;
         reached("updated-answer", base.is_some());

@@ -1,4 +1,4 @@
-//! What lets many readers share one answer: rows behind one pointer, and a way to tell that they are still current.
+//! Sharing of one result among many readers: reference-counted rows, and a version to check that they are current.
 
 use super::fingerprint::Fingerprint;
 use super::{Query, Rows};
@@ -10,22 +10,22 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// Fewer rows are made again about as quickly as they are found among the shared ones.
+/// Smaller results are recomputed about as fast as they are looked up.
 const SHARED_FROM: usize = 32;
-/// So many rows take about a millisecond, for which no other request should wait.
+/// This many rows take about a millisecond, too long to block other requests.
 pub const LONG_FROM: usize = 512;
 
-/// Whether an answer of so many rows is made once for all who want it.
+/// Whether a result of this many rows is computed once and shared.
 pub fn is_worth_sharing(rows: usize) -> bool {
     is_at_bound("shared-answer", rows, SHARED_FROM, 1)
 }
 
-/// Whether so many rows are worked on apart from the tasks that serve requests.
+/// Whether this many rows are processed outside the tasks that serve requests.
 pub fn is_long(rows: usize) -> bool {
     is_at_bound("long-answer", rows, LONG_FROM, 2)
 }
 
-/// The rows of an answer. Clones share them, and whoever changes them gets a copy.
+/// The rows of a result, shared between clones and copied on write.
 #[derive(Debug, Clone)]
 pub struct SharedRows(Arc<FingerprintedRows>);
 
@@ -46,7 +46,7 @@ impl PartialEq for RowsIdentity {
 }
 
 impl SharedRows {
-    /// The key for what is made of these rows, if they are worth sharing and somebody else holds them too.
+    /// A cache key for data derived from these rows, if they are worth sharing and have another holder.
     pub fn identity(&self) -> Option<RowsIdentity> {
         (Arc::strong_count(&self.0) > 1 && is_worth_sharing(self.count())).then(|| RowsIdentity(Arc::downgrade(&self.0)))
     }
@@ -60,12 +60,12 @@ impl SharedRows {
         *self.0.fingerprint.get_or_init(|| Fingerprint::of(self))
     }
 
-    /// A quick proof that two shared lists differ.
+    /// A fast check: `true` proves that two shared lists differ.
     pub fn fingerprint_differs(&self, other: &SharedRows) -> bool {
         self.fingerprint() != other.fingerprint()
     }
 
-    /// Works out now what a blocking query will compare, so that it need not.
+    /// Precomputes the fingerprint that blocking queries compare.
     pub fn prepare_for_waiting(&self) {
         self.fingerprint();
     }
@@ -112,7 +112,7 @@ impl<'de> Deserialize<'de> for SharedRows {
 }
 
 impl Rows {
-    /// How many rows a list of keys, of the catalog or of sessions has. Other answers count as none.
+    /// The length of a KV, catalog or session list. Zero for other results.
     pub fn count(&self) -> usize {
         match self {
             Rows::Entries(rows) => rows.len(),
@@ -128,10 +128,10 @@ impl Rows {
     }
 }
 
-/// What is known of a list before it is made.
+/// A list's size and version, known before it is built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListExtent {
-    /// The rows that it looks at. Where they have to be counted, counting stops once the list [`is_long`].
+    /// Rows to visit. If they must be counted, counting stops once the list [`is_long`].
     pub rows: usize,
     /// Two states of one cluster with the same version give the same answer, with the same index.
     version: (Index, Index),

@@ -1,52 +1,53 @@
-//! Who answers a read. It is decided here from plain facts, and carried out by `agent/subscriptions/read.rs` and
-//! `agent/requests/read.rs`.
+//! Routing of reads. The decisions here are pure; `agent/subscriptions/read.rs` and `agent/requests/read.rs` carry them
+//! out.
 //!
-//! The agent that a client asked first looks whether what it holds may answer ([`CachePolicy::decide`]). If not, each
-//! agent that the read comes to decides which server answers ([`ReadSource::choose`]); a client agent leaves that to
-//! the server it keeps to.
+//! The agent that receives the request first checks whether its local data may serve it ([`CachePolicy::decide`]). If
+//! not, each agent on the path picks the server ([`ReadSource::choose`]); a client agent forwards to its current
+//! server.
 //!
-//! | the client says | a server answers from | a client agent answers from |
+//! | request | a server reads | a client agent reads |
 //! |---|---|---|
-//! | nothing, or `consistent` | the leader's state | the leader's state |
+//! | default, or `consistent` | the leader's state | the leader's state |
 //! | `stale` | its own state | any server's state |
-//! | `max_stale=5s`, and the leader was heard 7 s ago | the leader's state | any server, which decides likewise |
-//! | `cached` | its own state | its copy |
-//! | `cached`, `max-age=5`, and the data is 7 s old | the leader's state, else its own | the same, else its copy |
-//! | `stale` and `index`, for the health of a service | its own state | its copy, which a subscription keeps current |
+//! | `max_stale=5s`, last leader contact 7 s ago | the leader's state | any server, which decides likewise |
+//! | `cached` | its own state | its cache |
+//! | `cached`, `max-age=5`, and the data is 7 s old | the leader's state, else its own | the same, else its cache |
+//! | `stale` and `index`, for the health of a service | its own state | its cache, kept current by a subscription |
 
 use super::{CacheControl, Query, ReadMode, ReadOptions};
 use crate::config::CacheTuning;
 use std::time::Duration;
 
-/// What the agent is that a read has come to.
+/// The role of the agent that handles a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReaderRole {
-    /// It has a copy at most.
+    /// Has at most a cache.
     Client,
-    /// It has the replicated state, which may lag behind the leader's.
+    /// Has the replicated state, which may lag behind the leader's.
     Server,
 }
 
 /// Which server answers a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadSource {
-    /// This one, whoever leads.
+    /// This server, whether or not it is the leader.
     OwnState {
-        /// How long ago it heard from the leader.
+        /// Time since the last contact with the leader.
         last_contact: Duration,
     },
-    /// The leader, once it has proved that it leads.
+    /// The leader, after it has confirmed its leadership.
     Leader,
     /// The leader, though the client did not ask for it: this server's state may be older than `max_stale` allows.
     LeaderInstead,
-    /// The one that this client agent keeps to; it decides anew.
+    /// This client agent's current server, which decides again.
     AnyServer,
-    /// None yet: this server never heard of a leader, so it cannot tell how old its state is. That passes.
+    /// None yet: this server has never had leader contact, so its staleness is unknown. Temporary.
     NobodyYet,
 }
 
 impl ReadSource {
-    /// Decides for one attempt. `last_contact` is when a server heard from the leader; only stale reads depend on it.
+    /// Decides for one attempt. `last_contact` is the time since the last leader contact; only stale reads depend on
+    /// it.
     pub fn choose(mode: ReadMode, role: ReaderRole, last_contact: Option<Duration>) -> ReadSource {
         match (role, mode, last_contact) {
             (ReaderRole::Client, _, _) => ReadSource::AnyServer,
@@ -58,7 +59,8 @@ impl ReadSource {
     }
 }
 
-/// On which terms an agent may answer a read from what it holds: a server from its state, a client agent from its copy.
+/// The conditions under which an agent may serve a read locally: a server from its state, a client agent from its
+/// cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CachePolicy {
     /// The view that answers the read.
@@ -67,67 +69,67 @@ pub struct CachePolicy {
     pub control: CacheControl,
 }
 
-/// How current the data is that an agent holds.
+/// The freshness of an agent's local data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HeldFreshness {
-    /// For how long no server has vouched for it.
+    /// Time since a server last confirmed it.
     pub age: Duration,
     /// How far it may be behind the leader.
     pub behind: Duration,
-    /// Whether it lacks a change that the servers have shown a client in its place.
+    /// Whether it lacks a change that a client has already seen from the servers.
     pub is_outdated: bool,
-    /// Whether the cluster ever came to the index that the client names.
+    /// Whether the cluster has reached the client's index.
     pub client_index: ClientIndex,
-    /// Whether newer data was asked for.
+    /// Whether a refresh was attempted.
     pub refresh: RefreshAttempt,
 }
 
-/// Whether the cluster ever came to the index that a client names.
+/// Whether the cluster has reached the index that a client sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientIndex {
-    /// It did, or the client names none.
+    /// It has, or the client sent none.
     Reached,
-    /// The agent has not heard of it: either it is behind, or the client has seen another cluster.
+    /// Unknown: either the agent lags, or the index is from another cluster.
     Unclear,
-    /// It did not: the client has seen another cluster.
+    /// It has not: the index is from another cluster.
     NeverReached,
 }
 
-/// Whether the servers were asked for newer data than what is held.
+/// Whether a refresh from the servers was attempted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefreshAttempt {
     /// Not yet.
     NotTried,
-    /// They gave no answer, and the data held is new enough to stand in.
+    /// It failed, and the local data is fresh enough as a fallback.
     Failed,
 }
 
-/// What to do about a read that may be answered from what the agent holds.
+/// How to handle a read that may be served locally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CacheDecision {
-    /// Answer from it.
+    /// Serve the local data.
     Answer,
-    /// Ask the servers for newer data. If they give none, do this.
+    /// Refresh from the servers, with this fallback on failure.
     Refresh(RefreshFailure),
-    /// Ask the leader whether the cluster ever came to the client's index, then decide again.
+    /// Ask the leader whether the cluster has reached the client's index, then decide again.
     AskForIndex,
-    /// Have the servers answer.
+    /// Forward the read to the servers.
     AskServers,
 }
 
-/// What follows when the servers give no newer data.
+/// What to do when a refresh fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefreshFailure {
-    /// What is held will do: decide again.
+    /// Fall back on the local data: decide again.
     StandIn,
-    /// It is older than `stale-if-error` allows: the client gets the servers' refusal.
+    /// The data is older than `stale-if-error` allows: return the servers' error.
     Refuse,
 }
 
 impl CachePolicy {
     /// `None` if only the servers may answer.
     pub fn of(query: &Query, options: &ReadOptions, role: ReaderRole, tuning: &CacheTuning) -> Option<CachePolicy> {
-        // Consul's agents wait for a service's health by a stream, also for clients that never heard of `cached`.
+        // Consul's agents serve blocking health queries by streaming, even without `cached`.
         let streams = tuning.streaming && options.min_index > 0 && query.is_streamed() && role == ReaderRole::Client;
         let control = match (options.mode, options.cached) {
             (ReadMode::Default | ReadMode::Stale { .. }, Some(control)) if tuning.http => control,
@@ -137,14 +139,14 @@ impl CachePolicy {
         Some(CachePolicy { view: query.view()?, control })
     }
 
-    /// Decides on what is known of the data held. Whoever has carried out a step that ends with "decide again" notes
-    /// what came of it in `held`.
+    /// Decides from the freshness of the local data. After a step that ends in "decide again", the caller records its
+    /// outcome in `held`.
     pub fn decide(&self, mode: ReadMode, held: HeldFreshness) -> CacheDecision {
         if matches!(mode, ReadMode::Stale { max_age: Some(max) } if held.behind > max) {
             return CacheDecision::AskServers;
         }
-        // Two bounds on one age. With `max-age=5, stale-if-error=60`, data of 7 s is replaced, and stands in if it
-        // cannot be; data of 70 s does not.
+        // With `max-age=5, stale-if-error=60`, data that is 7 s old is refreshed but may serve as a fallback; data that
+        // is 70 s old may not.
         if held.refresh == RefreshAttempt::NotTried && self.control.max_age.is_some_and(|max| held.age > max) {
             let will_do = self.control.stale_if_error.is_none_or(|max| held.age <= max);
             return CacheDecision::Refresh(if will_do { RefreshFailure::StandIn } else { RefreshFailure::Refuse });
@@ -155,8 +157,7 @@ impl CachePolicy {
         match held.client_index {
             ClientIndex::Reached => CacheDecision::Answer,
             ClientIndex::Unclear => CacheDecision::AskForIndex,
-            // A wait for an index of another cluster would last until this one gets there. The servers know how to
-            // answer such a client.
+            // Blocking on another cluster's index would last until this one reaches it. The servers handle that case.
             ClientIndex::NeverReached => CacheDecision::AskServers,
         }
     }
@@ -223,8 +224,7 @@ mod tests {
             (health(), Plain, 0, asked, Client, no_cache, false),
             (health(), Consistent, 0, asked, Client, all, false),
             (key, Plain, 0, asked, Client, all, false),
-            // Without it a read must be stale, wait, and be one that Consul streams; and a server has no copy to wait
-            // at.
+            // Without it a read must be stale, blocking and of a kind that Consul streams; and a server has no cache.
             (health(), ANY_AGE, 7, None, Client, all, true),
             (health(), ANY_AGE, 7, None, Client, no_cache, true),
             (health(), ANY_AGE, 7, None, Client, no_streams, false),
@@ -256,7 +256,7 @@ mod tests {
             (Plain, seconds(5), sixty, 61, 0, Reached, NotTried, refuse),
             (Plain, seconds(5), sixty, 60, 0, Reached, Failed, Answer),
             (Plain, none, sixty, 61, 0, Reached, NotTried, Answer),
-            // A client of another cluster is the servers' to answer.
+            // An index from another cluster is left to the servers.
             (Plain, none, none, 0, 0, Unclear, NotTried, AskForIndex),
             (Plain, none, none, 0, 0, NeverReached, NotTried, AskServers),
             (Plain, seconds(5), none, 6, 0, Unclear, NotTried, stand_in),

@@ -180,7 +180,7 @@ fn sleeps_through_equal_rows(query: &Query) -> bool {
     }
 }
 
-/// A client that asks again with the index it was told, as soon as it has an answer.
+/// A client that immediately repeats its blocking query with the index that it received.
 struct Client {
     query: Query,
     told: Index,
@@ -205,7 +205,7 @@ impl Client {
         assert_eq!(self.wait.look(as_of, &answer), BlockingDecision::Wait, "asked again at once, it would be answered at once");
     }
 
-    /// Looks at what it was woken for; whether that was sent.
+    /// Re-evaluates after a wake-up. Returns whether a result was sent.
     fn look(&mut self, as_of: Index, state: &State) -> bool {
         let answer = self.query.answer(state);
         let sent = self.wait.look(as_of, &answer) == BlockingDecision::Send;
@@ -217,8 +217,8 @@ impl Client {
 }
 
 proptest! {
-    /// What a blocking query lives by: an answer changes only with a topic of its query, and then it is news to whoever
-    /// saw it before.
+    /// The contract of blocking queries: a result changes only when one of its topics fires, and is then sent to
+    /// waiting clients.
     #[test]
     fn an_answer_changes_only_with_its_topics_and_is_sent_then(query in a_query(), commands in proptest::collection::vec(a_command(), 1..40)) {
         let mut state = State::default();
@@ -250,7 +250,7 @@ proptest! {
         }
     }
 
-    /// The health of a service, found by looking at everything.
+    /// Compared with a full scan.
     #[test]
     fn what_is_at_an_address_is_what_a_look_at_all_rows_finds(commands in proptest::collection::vec(a_command(), 1..30)) {
         let mut state = State::default();
@@ -315,7 +315,7 @@ fn a_wait_goes_on_while_the_chosen_rows_are_the_same() {
 #[test]
 fn rows_of_a_server_that_lags_are_not_taken_for_what_the_client_has_seen() {
     let answer = |changed, rows: &[Index]| Answer::new(IndexMarks::at(changed), instances(rows));
-    // The client saw [] at 9; this server has only heard of 7, and shows what was chosen then.
+    // The client saw [] at 9; this server has only applied 7, and returns the rows as of then.
     let mut wait = Wait::new(9);
     assert_eq!(wait.look(7, &answer(7, &[3])), BlockingDecision::Wait);
     assert_eq!(wait.look(12, &answer(12, &[3])), BlockingDecision::Send);

@@ -1,20 +1,20 @@
-//! The rows of the catalog that count for one reader.
+//! Per-reader visibility of catalog rows.
 //!
-//! Most answers are lists, and hidden rows are taken out of them afterwards. That will not do where a query sums rows
-//! up, picks one, or sorts by one: a hidden row would show in the result.
+//! Most results are lists, which are filtered afterwards. That is not enough for a query that aggregates, picks one row
+//! or sorts by one: a hidden row would leak into the result.
 
 use crate::state::nodes::Node;
 use crate::state::services::Service;
 
 /// Which nodes and services a reader may see. An instance needs both.
 pub trait VisibleRows {
-    /// Whether the node counts.
+    /// Whether the node is visible.
     fn has_node(&self, node: &Node) -> bool;
 
-    /// Whether the service counts, on whichever node.
+    /// Whether the service is visible, regardless of its node.
     fn has_service(&self, service: &Service) -> bool;
 
-    /// Whether the instance counts.
+    /// Whether the instance is visible.
     fn has_instance(&self, node: &Node, service: &Service) -> bool {
         self.has_node(node) && self.has_service(service)
     }

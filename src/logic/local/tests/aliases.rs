@@ -1,4 +1,4 @@
-//! Checks that stand as others do.
+//! Alias checks.
 
 use super::world::{apply, check_of, empty, register, service, settle, target};
 use crate::health::CheckResult;
@@ -14,7 +14,7 @@ fn alias(service: &str, id: &str, node: &str, of: &str) -> LocalChange {
     LocalChange::RegisterCheck { definition: Box::new(CheckDefinition { probe, ..check_of(service, id) }) }
 }
 
-/// Services `web`, followed, and `side`, whose check `a` follows it.
+/// Services `web` and `side`, whose check `a` aliases `web`.
 fn following() -> Local {
     let mut local = empty();
     register(&mut local, service("web", &["c1", "c2"]), OtherChecks::Keep);

@@ -1,4 +1,4 @@
-//! Checks that ask for an ID which another check has.
+//! Check ID collisions.
 
 use super::world::{apply, check_of, empty, register, service, settings, settle, wall};
 use crate::health::HealthInput;
@@ -10,7 +10,7 @@ fn tcp(service: &str, id: &str) -> CheckDefinition {
     CheckDefinition { probe: Probe::Tcp { addr: format!("{service}:1"), tls: None }, ..check_of(service, id) }
 }
 
-/// A service whose checks of that ID connect to it.
+/// A service with connect checks of these IDs.
 fn connected(id: &str, checks: &[&str]) -> ServiceDefinition {
     ServiceDefinition { checks: checks.iter().map(|check| tcp(id, check)).collect(), ..service(id, &[]) }
 }
@@ -109,7 +109,7 @@ fn what_was_registered_over_http_keeps_its_check_over_a_restart_whatever_files_d
     };
     let (ids, _) = start(disk(connected("users", &["health"])), connected("orders", &["health"]));
     assert_eq!(ids, ["health of users", "health:orders of orders"]);
-    // A file's TTL check has its ID in any case. The other is written down under its new one.
+    // A file's TTL check always keeps its ID. The other check is persisted under its new one.
     let (ids, written) = start(disk(connected("users", &["health"])), service("orders", &["health"]));
     assert_eq!(ids, ["health of orders", "health:users of users"]);
     assert!(written.iter().any(|record| matches!(record, StoredRecord::Check { definition, .. } if definition.id == "health:users")));

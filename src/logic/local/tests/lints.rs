@@ -1,4 +1,4 @@
-//! What an operator should think about again.
+//! Warnings about weak health checks.
 
 use super::world::check_of;
 use crate::logic::local::{Lint, lint};

@@ -1,4 +1,4 @@
-//! The registry, asked and told.
+//! Tests of the local registry.
 
 mod aliases;
 mod check_ids;

@@ -1,4 +1,4 @@
-//! Random changes: what is on disk and what the machine of checks was told always add up to what is registered.
+//! After random changes, the files on disk and the check runner's inputs always match the registrations.
 
 use super::world::{after, check_of, empty, service, settings};
 use crate::health::{CheckResult, HealthInput};
@@ -61,7 +61,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the rest of the agent makes of the effects.
+/// A model of the agent's state, built from the effects.
 #[derive(Default)]
 struct Mirror {
     disk: BTreeMap<RecordFile, Vec<u8>>,
@@ -132,7 +132,7 @@ proptest! {
         let (served, checked) = defined(&files.0, &files.1);
         let soon = after(Duration::from_secs(60));
         let (again, _) = Local::resume(settings(), soon, mirror.records(), served, checked).expect("it starts again");
-        // What a registration over HTTP had taken from a file, the file takes back.
+        // A file definition takes back an ID that an HTTP registration had replaced.
         let outlives = |id: &str| !SERVICES.iter().enumerate().any(|(n, name)| *name == id && files.0.contains(&n));
         let kept = |view: &LocalView| view.services.values().filter(|kept| outlives(&kept.spec.id)).cloned().collect::<Vec<_>>();
         prop_assert_eq!(kept(again.view()), kept(local.view()));
@@ -140,7 +140,7 @@ proptest! {
         let mut again = definitions(again.view(), api);
         let expected = definitions(local.view(), api);
         let by_file = |id: &str| CHECKS.iter().enumerate().any(|(n, name)| *name == id && files.1.contains(&n));
-        // A check of a service whose ID a file took back has another now.
+        // A service's check is renamed if a file took its ID back.
         again.retain(|(id, _)| !id.split_once(':').is_some_and(|(id, _)| by_file(id)));
         prop_assert_eq!(again, expected.into_iter().filter(|(id, _)| !by_file(id)).collect::<Vec<_>>());
     }

@@ -1,4 +1,4 @@
-//! Definitions of files, read again.
+//! Reloading of definition files.
 
 use super::world::{apply, check_of, empty, files, register, service, settle, wall};
 use crate::logic::local::{Effects, Local, LocalChange, LocalError, OtherChecks, RegistrationOrigin, TouchedRegistration};

@@ -1,4 +1,4 @@
-//! An agent that starts again.
+//! Restoring registrations after a restart.
 
 use super::world::{after, apply, check_of, empty, files, records, register, service, settings, settle, wall};
 use crate::health::HealthInput;
@@ -50,7 +50,7 @@ fn a_ttl_check_stands_as_before_while_its_ttl_lasts() {
         disk.push(state("c", Passing, wall()));
         let (local, effects) = resume(after(Duration::from_secs(age)), disk, Vec::new());
         assert_eq!(local.view().checks["c"].status, status, "after {age} s");
-        // Nobody could feed it while its agent was away: it is looked after as a new one is, and its TTL begins anew.
+        // Clients could not update it while the agent was down, so it is treated as new and its TTL restarts.
         assert!(matches!(&effects.health[..], [HealthInput::Watch { verdict, .. }] if verdict.status == status));
     }
 }
@@ -71,7 +71,7 @@ fn life(sign: LifeSign, at: Timestamp) -> StoredRecord {
     StoredRecord::Life(SignOfLife { at, sign })
 }
 
-/// What is on disk after a check that is run was registered as passing, and never turned.
+/// The records after an active check was registered as passing and never changed status.
 fn registered_passing() -> Vec<StoredRecord> {
     let probe = Probe::Tcp { addr: "h:1".to_owned(), tls: None };
     let definition = Box::new(CheckDefinition { probe, initial: Some(Passing), ..check_of("", "c") });

@@ -1,4 +1,4 @@
-//! Registrations to try things on.
+//! Test fixtures for the registry.
 
 use crate::health::{self, CheckResult};
 use crate::logic::local::{
@@ -51,7 +51,7 @@ pub fn service(id: &str, checks: &[&str]) -> ServiceDefinition {
     ServiceDefinition { spec: ServiceSpec::new(id, id), checks, token: String::new() }
 }
 
-/// A check as it stands before its first result, registered alone over HTTP.
+/// A standalone HTTP check before its first result.
 pub fn held(definition: CheckDefinition) -> LocalCheck {
     let definition = Arc::new(definition);
     LocalCheck {
@@ -68,19 +68,19 @@ pub fn register(local: &mut Local, definition: ServiceDefinition, others: OtherC
     apply(local, LocalChange::RegisterService { definition: Box::new(definition), others })
 }
 
-/// A change that is not refused.
+/// Applies a change that must succeed.
 pub fn apply(local: &mut Local, change: LocalChange) -> Effects {
     let effects = local.apply(wall(), change).expect("the change is made");
     local.check_invariants();
     effects
 }
 
-/// A check stands so now.
+/// Records a check result.
 pub fn settle(local: &mut Local, id: &str, status: CheckStatus, output: &str) -> Effects {
     local.settle(wall(), id, CheckResult { status, output: output.to_owned() })
 }
 
-/// Files written and removed, by folder and with the ids they were told by.
+/// Files written and removed, by directory and record ID.
 pub fn files(effects: &Effects, ids: &[&str]) -> Vec<(&'static str, &'static str, String)> {
     let named = |file: &RecordFile| {
         let id = ids.iter().find(|id| RecordFile::of(file.folder, id) == *file);
@@ -102,7 +102,7 @@ pub fn records(effects: &Effects) -> Vec<StoredRecord> {
     effects.files.iter().filter_map(record).collect()
 }
 
-/// How an alias check is told that its target stands; the last word counts.
+/// The last target status reported to an alias check.
 pub fn target(effects: &Effects, alias: &str) -> Option<CheckResult> {
     let told = |input: &health::HealthInput| match input {
         health::HealthInput::Target { check, verdict } if **check == *alias => Some(verdict.clone()),

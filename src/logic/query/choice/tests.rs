@@ -127,7 +127,7 @@ fn an_expression_of_a_peer_that_does_not_parse_takes_nothing() {
     assert!(!takes(&filter("Bogus == 1"), RowShape::Instances) && !takes(&filter("("), RowShape::Instances));
 }
 
-/// Whether every field a filter may name is there with the kind it is said to have.
+/// Asserts that every declared field exists and has its declared type.
 fn honours(record: &dyn Filterable, fields: &'static [Field]) {
     for field in fields {
         let kept = record.field(field.name, &mut |value| match (field.kind, value) {

@@ -14,7 +14,7 @@ struct World {
 
 impl World {
     /// Node `nX` has address `10.0.0.X`, a check of its own that passes, and an instance of `web` with the tag and the
-    /// standing given.
+    /// status given.
     fn new(instances: &[(u8, &str, CheckStatus)]) -> World {
         let mut world = World { state: State::default(), index: 0 };
         for (number, tag, status) in instances {
