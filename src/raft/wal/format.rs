@@ -56,6 +56,7 @@ const _: () =
 const _: () =
     assert!(NEXT_NOTE + SECTOR <= RECORDS && RECORDS.is_multiple_of(SECTOR), "the first record spoils no note, and none spoils it");
 
+/// The type of a record, which determines the meaning of its `index` and `term`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordKind {
     /// A segment's first record: the `index` of the first unpurged entry, the `term` of the one before it, and the vote
