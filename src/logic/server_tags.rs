@@ -1,5 +1,4 @@
-//! What a server tells of itself in its gossip tags, written and read in one place. The names are Consul's, but for the
-//! format level.
+//! Encodes and parses a server's gossip tags. The names are Consul's, except for the format level.
 
 use crate::gossip::Member;
 use crate::model::{Datacenter, FormatLevel};
@@ -8,18 +7,18 @@ use std::collections::BTreeMap;
 /// The tags that only servers have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerTags {
-    /// Where its RPC listens.
+    /// The RPC port.
     pub port: u16,
-    /// How many servers it waits for before the first election; 0 if it waits to be added.
+    /// `bootstrap_expect`; 0 if the server waits to be added.
     pub expect: u32,
-    /// It replicates and never votes.
+    /// Whether it is a permanent non-voter.
     pub read_replica: bool,
-    /// The newest format level that it reads.
+    /// The newest format level that it supports.
     pub format: FormatLevel,
 }
 
 impl ServerTags {
-    /// Reads a member's tags; `None` if it is no server of `datacenter` or its port is none.
+    /// Parses a member's tags. `None` if it is not a server of `datacenter` or its port is invalid.
     pub fn of(member: &Member, datacenter: &Datacenter) -> Option<ServerTags> {
         if member.tag("role") != Some("consul") || member.tag("dc") != Some(datacenter.as_str()) {
             return None;

@@ -1,4 +1,4 @@
-//! Watches of the replicated state: the question each asks, and the document its handler gets.
+//! Watches on the replicated state: the query of each, and the document that its handler receives.
 
 use super::query::{HealthFilter, Query, RowFilter, Rows};
 use crate::api::catalog::{EmptyList, write_node};
@@ -10,7 +10,7 @@ use crate::api::watch;
 use crate::config::WatchTarget;
 use crate::model::{Datacenter, Key};
 
-/// The question; `None` for events and questions, which are not in the state.
+/// The watch's query; `None` for gossip events and queries, which are not in the state.
 pub fn query(target: &WatchTarget) -> Option<Query> {
     let choice = RowFilter::default;
     Some(match target {
@@ -28,7 +28,7 @@ pub fn query(target: &WatchTarget) -> Option<Query> {
     })
 }
 
-/// The document about an answer; `None` if it is of another kind than the question.
+/// The handler's document for `rows`; `None` if they do not match the watch's type.
 pub fn document(target: &WatchTarget, rows: &Rows, datacenter: &Datacenter) -> Option<Vec<u8>> {
     let mut to = Document::with_capacity(1024);
     match (target, rows) {

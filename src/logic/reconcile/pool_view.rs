@@ -1,34 +1,34 @@
-//! How far a leader may believe its own pool when it says that somebody is gone.
+//! When a leader may trust its own gossip view that a member has failed.
 //!
-//! A server that was cut off has found everybody else dead. When it comes back it may be elected before the pool has
-//! told it otherwise, and would hide every instance of the datacenter for an outage of its own. So bad news counts only
-//! once the pool can be believed and has been for a while.
+//! A partitioned server declares all other members dead. After the partition it may be elected before gossip corrects
+//! that, and would then mark every instance in the datacenter critical. So failures count only once its view has
+//! included a quorum of voters for a while.
 
 use crate::gossip::{Member, MemberStatus};
 use crate::model::{Instant, NodeId, VoterSets};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a pool of up to `SETTLING_UP_TO` members must have been whole under this leader before it is believed on
-/// its own. Tables are compared up to a third of the interval between syncs after a change, 10 s; whoever was wrongly
-/// buried then hears of it and denies it.
+/// How long a pool of up to `SETTLING_UP_TO` members must be connected under this leader before unconfirmed failures
+/// are trusted. A push/pull follows a change within a third of the sync interval (10 s), and members wrongly declared
+/// dead then refute.
 pub const SETTLING: Duration = Duration::from_secs(15);
 
 /// Syncs of larger pools are rarer, by the logarithm of their size.
 const SETTLING_UP_TO: usize = 32;
 
-/// How long the pool must have been whole before a death is believed that somebody else vouches for: suspicions from
-/// before are over by then.
+/// How long the pool must be connected before a failure that another member confirms is trusted. Earlier suspicions
+/// have ended by then.
 pub const WITNESSED: Duration = Duration::from_secs(2);
 
-/// Whether this server is careful with deaths it knows of.
+/// Whether the leader waits before it trusts a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeathDoubt {
-    /// As it must be.
+    /// Correct behaviour: it waits.
     Kept,
-    /// A planted fault: every death is believed at once.
+    /// A planted fault: every failure is trusted immediately.
     Dropped,
-    /// A planted fault: no death is ever believed.
+    /// A planted fault: no failure is ever trusted.
     Endless,
 }
 
@@ -38,17 +38,17 @@ pub(super) fn settling(members: usize) -> Duration {
     SETTLING * (doublings + 1)
 }
 
-/// How far this server's own pool can be believed about who is missing from it.
+/// Whether this server's gossip view can be trusted about missing members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PoolView {
-    /// A majority of the voters is alive in it.
+    /// A quorum of voters is alive in it.
     Connected,
-    /// It may be us who are cut off: absence proves nothing.
+    /// This server may be partitioned, so absence proves nothing.
     CutOff,
 }
 
 impl PoolView {
-    /// The pool is believed if it knows a majority of the voters, this server among them, alive.
+    /// `Connected` if a quorum of voters, counting this server, is alive in `members`.
     pub fn of_pool(members: &[Member], voters: &VoterSets) -> PoolView {
         let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
         let seen: BTreeSet<NodeId> = alive.filter_map(|member| member.profile.id()).collect();
@@ -56,17 +56,17 @@ impl PoolView {
     }
 }
 
-/// Since when the pool has been believed without a break.
+/// Since when the pool has been continuously connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MajoritySince {
-    /// The pool is not believed now.
+    /// Not connected now.
     None,
-    /// A majority of the servers has been in view since then.
+    /// A quorum of voters has been alive since then.
     Since(Instant),
 }
 
 impl MajoritySince {
-    /// What a look at the pool makes of it.
+    /// The state after observing `pool_view`.
     pub(super) fn look(self, now: Instant, pool_view: PoolView) -> MajoritySince {
         match (pool_view, self) {
             (PoolView::CutOff, MajoritySince::None | MajoritySince::Since(_)) => MajoritySince::None,
@@ -75,7 +75,7 @@ impl MajoritySince {
         }
     }
 
-    /// When it will have lasted for `long`, if nothing happens.
+    /// When the pool will have been connected for `long`, barring changes.
     pub(super) fn lasts(self, long: Duration) -> Option<Instant> {
         match self {
             MajoritySince::None => None,

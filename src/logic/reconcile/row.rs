@@ -1,8 +1,8 @@
-//! What an alive member's rows in the catalog are.
+//! The catalog rows of a live member.
 //!
-//! The agent of a node owns its row: addresses by use and meta are put right by its own anti-entropy. The leader makes
-//! a row that is missing, so that a node is there before its agent has synced, and afterwards corrects only what gossip
-//! knows better: id, name and address.
+//! Each agent owns its node's row, and anti-entropy syncs its tagged addresses and metadata. The leader creates a
+//! missing row, so that the node exists before its agent has synced, and afterwards corrects only what gossip knows
+//! better: ID, name and address.
 
 use crate::gossip::Member;
 use crate::logic::antientropy::node_meta;
@@ -12,19 +12,17 @@ use crate::state::nodes::NodeSpec;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The gossip tag with the address a member is reached at from other datacenters, if that is not the one it gossips
-/// from.
+/// The gossip tag with a member's WAN address, if that differs from its gossip address.
 pub const WAN_ADDR_TAG: &str = "wan_addr";
 
 /// Id and name of the service that every server is an instance of.
 pub const SERVERS: &str = "consul";
 
-/// Lowest, highest and usual version of the protocol of Consul's gossip library, which clients read. Ours is not it, so
-/// they are constants.
+/// Minimum, maximum and current protocol version of Consul's gossip library, which clients read. Constant, since our
+/// protocol is a different one.
 pub const SERF_PROTOCOL: (u8, u8, u8) = (1, 5, 2);
 
-/// The key of the meta by which the leader's own registration of a server is told from a service that somebody else
-/// called the same.
+/// The metadata key that distinguishes the leader's registration of a server from a user's service of the same name.
 pub(super) const OWN_MARK: &str = "serf_protocol_current";
 
 fn family(ip: IpAddr) -> &'static str {
@@ -34,7 +32,7 @@ fn family(ip: IpAddr) -> &'static str {
     }
 }
 
-/// The row of a member with `id`, where `before` is what the catalog has of that id or name.
+/// The node row for a member with `id`. `before` is the existing row with that ID or name.
 pub(super) fn node(member: &Member, id: NodeId, before: Option<&NodeSpec>) -> NodeSpec {
     let address = member.addr().ip().to_string();
     match before.filter(|spec| spec.id.is_none_or(|known| known == id)) {
@@ -55,7 +53,7 @@ pub(super) fn node(member: &Member, id: NodeId, before: Option<&NodeSpec>) -> No
     }
 }
 
-/// Addresses that only repeated the node's move with it; those that were set apart stay.
+/// Updates the tagged addresses that equal the node's old address; others are kept.
 fn followed(tagged: &BTreeMap<String, String>, from: &str, to: &str) -> BTreeMap<String, String> {
     let moved = |set: &String| if set == from { to.to_owned() } else { set.clone() };
     tagged.iter().map(|(way, set)| (way.clone(), moved(set))).collect()

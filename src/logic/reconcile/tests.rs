@@ -1,4 +1,4 @@
-//! Members and a catalog in, commands out; the commands are applied and the catalog looked at.
+//! Feeds members and a catalog to the reconciler, applies its commands and checks the catalog.
 
 use super::{ABSENCE, DeathDoubt, LeaderNode, PASS_INTERVAL, PoolView, Reconciler, SERVERS, SETTLING, WITNESSED};
 use crate::gossip::{Doubt, EventKind, Member, MemberEvent, MemberStatus, Profile, Tags, Versions};
@@ -38,7 +38,7 @@ struct Leader {
 }
 
 impl Leader {
-    /// One that has led for so long that its pool is believed.
+    /// A leader whose pool has already settled.
     fn new() -> Leader {
         let mut leader = Leader::newly_elected(State::default());
         leader.pass(&[], PoolView::Connected);
@@ -59,7 +59,7 @@ impl Leader {
         assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
     }
 
-    /// Acts on one event; says how many commands it took.
+    /// Handles one event, and returns the number of commands.
     fn hear(&mut self, kind: EventKind, member: Member) -> usize {
         self.hear_while(PoolView::Connected, &news(kind, member))
     }
@@ -140,7 +140,7 @@ fn what_an_agent_or_others_say_of_a_node_stays_as_they_said_it() {
     assert_eq!(leader.state.nodes().get("web").unwrap().spec, spec);
 }
 
-/// Between the leader's look and its command the agent may have synced.
+/// The agent may sync between the leader's decision and its command.
 #[test]
 fn a_change_of_the_agents_own_is_not_undone_by_a_verdict_reached_before_it() {
     let mut leader = Leader::new();
@@ -271,7 +271,7 @@ fn a_restored_node_gives_its_name_up_to_the_machine_that_has_it_now() {
     assert_eq!(leader.pass(&[server("s1", 2)], PoolView::Connected), 0);
 }
 
-/// A pod that is back at once: nobody has found the old one dead in the meantime, or that is not believed yet.
+/// A pod restarts immediately, before the old one's failure is detected or trusted.
 #[test]
 fn a_node_that_took_a_dead_ones_place_is_listed_at_once_and_has_nothing_of_the_other() {
     for kind in [EventKind::Joined, EventKind::Updated] {
@@ -340,8 +340,8 @@ fn a_leader_that_may_be_cut_off_removes_nobody_it_misses() {
     assert_eq!(leader.names(), ["web"], "the while begins only when the pool can be believed");
 }
 
-/// A server that was cut off has found everyone dead. It must not hide them all when it is elected before the pool has
-/// told it otherwise.
+/// A partitioned server has declared all members dead. If it is elected before gossip corrects that, it must not mark
+/// them critical.
 #[test]
 fn a_new_leader_waits_with_the_deaths_it_knows_of_until_its_pool_has_settled() {
     let mut before = Leader::new();
@@ -442,8 +442,8 @@ fn any_status() -> impl Strategy<Value = MemberStatus> {
 }
 
 proptest! {
-    /// Whatever was heard before, one pass makes the catalog agree with the pool, a second changes nothing, and this
-    /// server stays.
+    /// After any events, one pass makes the catalog match the pool, a second changes nothing, and this server stays
+    /// registered.
     #[test]
     fn one_pass_makes_the_catalog_agree_with_the_pool(
         before in prop::collection::vec((1u128..6, any_status()), 0..12),

@@ -9,19 +9,19 @@ use crate::model::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Between two runs unless the container says something else.
+/// Default check interval.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long what Docker said of a container's health holds: until it says something else. Ten years.
+/// TTL of the check that mirrors Docker's health status: ten years, so in effect until the next report.
 const HOLDS: Duration = Duration::from_secs(87_600 * 3_600);
 
-/// What the ID of the check begins with that stands as Docker says.
+/// ID prefix of the check that mirrors Docker's health status.
 const DOCKER_CHECK: &str = "docker:";
 
-/// What the ID of the check begins with that the container asks for, as Consul names it.
+/// ID prefix of the check that the container defines, as in Consul.
 const OWN_CHECK: &str = "service:";
 
-/// The ID of the check that stands as Docker says.
+/// ID of the check that mirrors Docker's health status.
 pub fn docker_check_id(service: &str) -> String {
     format!("{DOCKER_CHECK}{service}")
 }
@@ -35,7 +35,7 @@ pub(super) struct CheckSubject<'a> {
     pub scripts: HostScripts,
 }
 
-/// The check that the variables ask for. An error names the variable that cannot be read, with the rule.
+/// The check that the variables define. An error names the invalid variable and the rule that it breaks.
 pub(super) fn own_check(variables: &ServiceVariables, subject: &CheckSubject<'_>) -> Result<Option<CheckDefinition>, String> {
     let Some((probe, interval)) = probe(variables, subject)? else { return Ok(None) };
     let initial = variables
@@ -50,7 +50,7 @@ pub(super) fn own_check(variables: &ServiceVariables, subject: &CheckSubject<'_>
     }))
 }
 
-/// What is done, and how often. Of several kinds the first in this order counts, as in registrator.
+/// The probe and its interval. If several kinds are set, the first in this order wins, as in registrator.
 fn probe(variables: &ServiceVariables, subject: &CheckSubject<'_>) -> Result<Option<(Probe, Duration)>, String> {
     let CheckSubject { container, spec, inner, scripts } = subject;
     let interval = span(variables, "check_interval")?.unwrap_or(INTERVAL);
@@ -98,12 +98,12 @@ fn probe(variables: &ServiceVariables, subject: &CheckSubject<'_>) -> Result<Opt
     Ok(Some((probe, interval)))
 }
 
-/// Registrator takes any text for yes. `false` and `0` are meant as no.
+/// Registrator treats any text as true. Here `false` and `0` are false.
 fn is_true(variables: &ServiceVariables, key: &str) -> bool {
     variables.text(key).is_some_and(|text| !matches!(text, "false" | "0"))
 }
 
-/// A time above zero.
+/// Parses a positive duration.
 fn span(variables: &ServiceVariables, key: &str) -> Result<Option<Duration>, String> {
     let Some(variable) = variables.variable(key) else { return Ok(None) };
     match duration::parse(&variable.value) {
@@ -116,8 +116,7 @@ fn broken(variable: &ServiceVariable, rule: &str) -> String {
     format!("{}={:?} {rule}", variable.name, variable.value)
 }
 
-/// How Docker says that the container is; `None` if it says nothing: the container has no `HEALTHCHECK` and is not
-/// paused.
+/// Docker's health status as a check result. `None` if the container has no `HEALTHCHECK` and is not paused.
 pub(super) fn docker_says(container: &Container) -> Option<CheckResult> {
     if container.state.paused {
         let output = "the container is paused (docker pause): it answers nobody until docker unpause".to_owned();
@@ -132,7 +131,7 @@ pub(super) fn docker_says(container: &Container) -> Option<CheckResult> {
     })
 }
 
-/// The check that stands as Docker says.
+/// The check that mirrors Docker's health status.
 pub(super) fn docker_check(spec: &ServiceSpec) -> CheckDefinition {
     check(DOCKER_CHECK, format!("Docker on '{}'", spec.name), spec, Probe::Ttl { ttl: HOLDS })
 }
@@ -154,7 +153,7 @@ fn check(prefix: &str, name: String, spec: &ServiceSpec, probe: Probe) -> CheckD
     }
 }
 
-/// Gives a check of the service `from` to the service `to`.
+/// Moves a check of the service `from` to the service `to`.
 pub(super) fn move_check(check: &mut CheckDefinition, from: &str, to: &str) {
     let prefix = check.id.strip_suffix(from).unwrap_or(OWN_CHECK);
     check.id = format!("{prefix}{to}");

@@ -4,52 +4,52 @@ use crate::model::simulation::if_planted;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The engine writes `null` for what is empty.
+/// Docker writes `null` for empty values.
 fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
-/// What the engine knows of a container, as far as it matters here. Names and nesting are the engine's.
+/// The relevant parts of a container's inspect response, with Docker's names and nesting.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Container {
     /// 64 hexadecimal digits.
     pub id: String,
-    /// The name, with a slash before it.
+    /// The name, with a leading slash.
     pub name: String,
-    /// Whether it runs, and how well.
+    /// Run state and health.
     #[serde(deserialize_with = "or_default")]
     pub state: RunState,
-    /// What it was made of.
+    /// Image, environment and labels.
     #[serde(deserialize_with = "or_default")]
     pub config: ContainerSettings,
-    /// How it is tied to its host.
+    /// Host configuration.
     #[serde(deserialize_with = "or_default")]
     pub host_config: HostSettings,
-    /// Where it is reached.
+    /// Addresses and published ports.
     #[serde(deserialize_with = "or_default")]
     pub network_settings: ContainerAddresses,
 }
 
-/// Whether a container runs, and how well.
+/// A container's run state and health.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RunState {
-    /// Also true while it is paused, or waits to be started again.
+    /// Also true while it is paused or restarting.
     pub running: bool,
-    /// It is frozen.
+    /// Whether it is paused.
     pub paused: bool,
-    /// It ended and is about to be started again.
+    /// It has exited and is about to be restarted.
     pub restarting: bool,
-    /// How it ended last.
+    /// The last exit code.
     pub exit_code: i64,
-    /// When it was started last (RFC 3339).
+    /// The last start time (RFC 3339).
     pub started_at: String,
-    /// What its `HEALTHCHECK` says, if it has one.
+    /// The state of its `HEALTHCHECK`, if it has one.
     pub health: Option<HealthState>,
 }
 
-/// What a container's `HEALTHCHECK` says.
+/// The state of a container's `HEALTHCHECK`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthState {
@@ -64,18 +64,18 @@ pub struct HealthState {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthProbe {
-    /// What the program wrote.
+    /// The probe command's output.
     #[serde(deserialize_with = "or_default")]
     pub output: String,
 }
 
-/// What a container was made of.
+/// A container's image, environment and labels.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerSettings {
     /// Its host name.
     pub hostname: String,
-    /// The image, as it was asked for.
+    /// The image reference, as given.
     pub image: String,
     /// `NAME=value`.
     #[serde(deserialize_with = "or_default")]
@@ -83,12 +83,12 @@ pub struct ContainerSettings {
     /// Labels of image and container.
     #[serde(deserialize_with = "or_default")]
     pub labels: BTreeMap<String, String>,
-    /// Ports on which the image says it listens: `80/tcp`.
+    /// The image's exposed ports, such as `80/tcp`.
     #[serde(deserialize_with = "or_default")]
     pub exposed_ports: BTreeMap<String, serde_json::Value>,
 }
 
-/// How a container is tied to its host.
+/// A container's host configuration.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostSettings {
@@ -96,11 +96,11 @@ pub struct HostSettings {
     pub network_mode: String,
 }
 
-/// Where a container is reached.
+/// A container's addresses and published ports.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerAddresses {
-    /// Its address in the usual network. Engine 29 does not tell it any more.
+    /// Its address in the default network. Engine 29 no longer reports it.
     #[serde(rename = "IPAddress", deserialize_with = "or_default")]
     pub ip_address: String,
     /// Where its ports are published on the host; `null` for one that is only exposed.
@@ -111,7 +111,7 @@ pub struct ContainerAddresses {
     pub networks: BTreeMap<String, NetworkEndpoint>,
 }
 
-/// An address of the host that leads to a port of a container.
+/// A host address at which a container's port is published.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PublishedAddress {
@@ -121,7 +121,7 @@ pub struct PublishedAddress {
     pub host_port: String,
 }
 
-/// A container in a network.
+/// A container's endpoint in one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkEndpoint {
@@ -150,7 +150,7 @@ impl Container {
     }
 }
 
-/// A container in the list of those that run. As long as this stays the same, so do its services.
+/// An entry of the list of running containers. While it is unchanged, so are the container's services.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ListedContainer {
@@ -186,20 +186,20 @@ struct ListedNetworks {
     networks: BTreeMap<String, NetworkEndpoint>,
 }
 
-/// The word in parentheses: the rest changes with the time.
+/// Keeps only the health in parentheses; the rest changes with the uptime.
 fn health_word<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let status: String = or_default(deserializer)?;
     Ok(status.split_once('(').map(|(_, word)| word.trim_end_matches(')').to_owned()).unwrap_or_default())
 }
 
 impl ListedContainer {
-    /// One of which nothing but its ID is known.
+    /// An entry with only an ID.
     pub fn new(id: impl Into<String>) -> ListedContainer {
         ListedContainer { id: id.into(), ..ListedContainer::default() }
     }
 
-    /// Whether the list said the same as a look at the container that came later. If not, the container changed in
-    /// between, and may have changed back since: what the next list says of it proves nothing.
+    /// Whether this entry matches a later inspection. If not, the container changed in between and may have changed
+    /// back, so an equal entry in the next list proves nothing.
     pub(super) fn agrees_with(&self, facts: &Container) -> bool {
         let is_paused = self.state == "paused";
         let health = facts.state.health.as_ref().map_or("", |health| health.status.as_str());

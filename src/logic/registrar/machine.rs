@@ -1,7 +1,7 @@
-//! Keeps an agent's registrations equal to the services of the containers that are up.
+//! Syncs an agent's registrations with the services of the running containers.
 //!
-//! Events only say which container to look at: they may come late, twice or never. What a look shows is the truth, and
-//! a comparison of everything, at each connection and then regularly, finds what no event told.
+//! Docker events only trigger an inspection, since they may be late, duplicated or lost. The inspection is
+//! authoritative. A full comparison, on each connection and periodically, catches missed events.
 
 use super::plan::{HeldBack, PlanBasis, UpContainer};
 use super::{
@@ -13,92 +13,92 @@ use crate::model::{Deadline, Instant, Machine};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Most containers that are looked after; the services of an agent have the same bound.
+/// Maximum tracked containers; the same as an agent's service limit.
 const MAX_CONTAINERS: usize = 16_384;
 
-/// The next comparison after something failed.
+/// Delay of the next comparison after a failure.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// What a registrar is told.
+/// An input to the registrar.
 #[derive(Debug, Clone)]
 pub enum RegistrarInput {
-    /// From now on it is told what happens to containers.
+    /// The Docker event stream is connected.
     Connected,
-    /// It is not told any more.
+    /// The event stream was lost.
     Disconnected,
-    /// Something happened to the container of this ID.
+    /// An event for the container with this ID.
     Changed(String),
-    /// The answer to [`RegistrarOutput::Compare`]; `None` if there is none.
+    /// The result of [`RegistrarOutput::Compare`].
     Compared {
-        /// The number of the question.
+        /// The request's number.
         round: u64,
-        /// The containers that run, and what is registered.
+        /// The running containers and the registered services; `None` on failure.
         found: Option<(Vec<ListedContainer>, RegisteredServices)>,
     },
-    /// The answer to [`RegistrarOutput::Inspect`]: an error if there is none.
+    /// The result of [`RegistrarOutput::Inspect`].
     Inspected {
         /// The container's ID.
         container: String,
-        /// The number of the question.
+        /// The request's number.
         look: u64,
-        /// What the engine knows of it, if it knows it.
+        /// The container; `None` if Docker does not know it, and an error if the request failed.
         found: Result<Option<Box<Container>>, ()>,
     },
-    /// The answer to [`RegistrarOutput::Apply`]: the changes that were refused, by service, with the reason; an error
-    /// if the agent cannot be reached.
+    /// The result of [`RegistrarOutput::Apply`]: the rejected services with reasons, or an error if the agent is
+    /// unreachable.
     Applied(Result<Vec<(String, String)>, String>),
 }
 
-/// What a registrar asks for.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RegistrarOutput {
-    /// To know which containers run, and then what is registered.
+    /// List the running containers, then the registered services.
     Compare {
-        /// The number of the question.
+        /// Echoed in the result.
         round: u64,
     },
-    /// To know everything about a container.
+    /// Inspect a container.
     Inspect {
-        /// Its ID.
+        /// The container's ID.
         container: String,
-        /// The number of the question.
+        /// Echoed in the result.
         look: u64,
     },
-    /// To have these changes made, in this order. There are no others until they are.
+    /// Apply these changes in order. No others are issued until they complete.
     Apply(Vec<RegistrationChange>),
-    /// To have an operator told.
+    /// Log a warning.
     Warn(String),
 }
 
-/// A container that runs, or did at the last look.
+/// A container that was running at its last inspection.
 #[derive(Debug, Default)]
 struct KnownContainer {
-    /// As it stood in the list when it was last looked at for it.
+    /// Its list entry when a comparison last had it inspected.
     listed: ListedContainer,
     facts: Option<Container>,
     services: Vec<ContainerService>,
-    /// The look that is under way.
+    /// The inspection in flight.
     look: Option<u64>,
-    /// Something happened since that look began.
+    /// An event arrived after that inspection started.
     is_stale: bool,
     /// It failed, and its services stay (`deregister = "on-success"`).
     has_failed: bool,
 }
 
-/// How far the registrar is with what it cannot do twice at once.
+/// The registrar's current exclusive activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RegistrarPhase {
-    /// What is registered is not known.
+    /// The registered services are unknown.
     Blind,
-    /// What is registered is known.
+    /// The registered services are known.
     Ready,
-    /// Everything is being compared.
+    /// A full comparison is in flight.
     Comparing(u64),
-    /// Changes are being made.
+    /// Changes are in flight.
     Applying,
 }
 
-/// See the module.
+/// The state machine that registers containers' services.
 #[derive(Debug)]
 pub struct Registrar {
     options: RegistrarOptions,
@@ -106,19 +106,19 @@ pub struct Registrar {
     is_connected: bool,
     known: BTreeMap<String, KnownContainer>,
     registered: RegisteredServices,
-    /// What the agent refused or gave up, by service.
+    /// Services that the agent rejected or deregistered, by ID.
     held_back: BTreeMap<String, HeldBack>,
-    /// Warnings that hold, by service.
+    /// Active warnings, by service.
     told: BTreeMap<String, String>,
     next_comparison: Option<Instant>,
-    /// Since when something is known that may ask for changes.
+    /// Since when there has been input that may require changes.
     unsettled: Option<Instant>,
     next_number: u64,
     outputs: VecDeque<RegistrarOutput>,
 }
 
 impl Registrar {
-    /// A registrar that knows nothing yet.
+    /// A registrar with no known containers.
     pub fn new(options: RegistrarOptions) -> Registrar {
         Registrar {
             options,
@@ -140,7 +140,7 @@ impl Registrar {
         self.next_number
     }
 
-    /// Begins a comparison if it is time for one and nothing stands in the way.
+    /// Starts a full comparison if one is due and can run.
     fn compare_if_due(&mut self, now: Instant) {
         let is_free = matches!(self.phase, RegistrarPhase::Blind | RegistrarPhase::Ready);
         if self.is_connected && is_free && self.next_comparison.is_some_and(|at| at <= now) {
@@ -157,7 +157,7 @@ impl Registrar {
             self.phase = RegistrarPhase::Blind;
         }
         for container in self.known.values_mut().filter(|container| container.look.is_some()) {
-            // Looked at again when it stands in the next list.
+            // It is inspected again when it appears in the next list.
             (container.look, container.is_stale, container.listed) = (None, false, ListedContainer::default());
         }
     }
@@ -190,7 +190,7 @@ impl Registrar {
                 }
                 continue;
             };
-            // The agent may keep less of an output than it was told: that is no difference.
+            // The agent may truncate check output, so only the status is compared.
             if has.docker_says.as_ref().map(|says| says.status) == had.docker_says.as_ref().map(|says| says.status) {
                 has.docker_says = had.docker_says.clone();
             }
@@ -198,7 +198,7 @@ impl Registrar {
         self.registered = registered;
     }
 
-    /// Whether a service that is not registered any more asked for that (`CHECK_DEREGISTER_AFTER`).
+    /// Whether a missing service may have been deregistered by its own `CHECK_DEREGISTER_AFTER`.
     fn is_given_up(&self, id: &str, had: &ContainerRegistration) -> bool {
         let services = self.known.get(&had.container).map(|container| container.services.as_slice()).unwrap_or_default();
         let service = services.iter().find(|service| service.definition.spec.id == id);
@@ -211,7 +211,7 @@ impl Registrar {
         for id in ended {
             let container = &self.known[&id];
             match self.options.rules.deregister {
-                // Something happened to it since the list was asked for: the look that is under way tells.
+                // It changed after the list was requested; the inspection in flight decides.
                 _ if container.look.is_some() => {}
                 DeregisterMode::Always => drop(self.known.remove(&id)),
                 DeregisterMode::OnSuccess => self.look_at(&id),
@@ -235,7 +235,7 @@ impl Registrar {
         }
     }
 
-    /// Has a container looked at, and once more if it is being looked at already.
+    /// Inspects a container, or schedules another inspection if one is in flight.
     fn look_at(&mut self, id: &str) {
         if id.is_empty() || (!self.known.contains_key(id) && self.known.len() >= MAX_CONTAINERS) {
             let full = format!("more than {MAX_CONTAINERS} containers run: the others are not registered");
@@ -349,8 +349,7 @@ impl Registrar {
         }
     }
 
-    /// Has everything changed that is not as it should be. Not at each input: a thousand containers that are looked at
-    /// together are one change.
+    /// Issues the changes needed to converge. Not run on every input, so that a thousand inspections give one batch.
     fn settle(&mut self) {
         if self.phase != RegistrarPhase::Ready || self.unsettled.take().is_none() {
             return;
@@ -381,13 +380,13 @@ impl Registrar {
         }
     }
 
-    /// Takes a change for made.
+    /// Optimistically records a change as applied.
     fn assume(&mut self, change: &RegistrationChange) {
         let registered = &mut self.registered;
         match change {
             RegistrationChange::Register(definition) => {
                 let id = &definition.spec.id;
-                // A check that is registered again stands as before.
+                // A re-registered check keeps its status.
                 let has_check = definition.checks.iter().any(|check| check.id == docker_check_id(id));
                 let docker_says = registered.own.remove(id).and_then(|had| had.docker_says).filter(|_| has_check);
                 registered.others.remove(id);

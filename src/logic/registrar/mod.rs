@@ -1,7 +1,7 @@
-//! Containers that register themselves, by the rules of registrator.
+//! Automatic registration of Docker containers, following registrator's rules.
 //!
-//! [`services_of`] says which services a container is, and nothing else decides about that. [`Registrar`] keeps an
-//! agent's registrations equal to it, whatever happens to containers, to Docker's engine and to the agent.
+//! [`services_of`] alone derives a container's services. [`Registrar`] keeps an agent's registrations in sync with
+//! that, across failures of containers, Docker and the agent.
 
 mod checks;
 mod container;

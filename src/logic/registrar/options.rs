@@ -1,28 +1,28 @@
-//! What decides, beside a container itself, which services it is.
+//! Options for deriving services from containers.
 
 use crate::config::ContainerRules;
 use std::net::IpAddr;
 
-/// What decides, beside a container itself, which services it is.
+/// Options for deriving services from containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegistrarOptions {
     /// Registrator's options.
     pub rules: ContainerRules,
     /// The first part of a service's ID: the host's name.
     pub host: String,
-    /// Where ports that are published on every address are reached.
+    /// The address used for ports that are published on all interfaces.
     pub host_address: IpAddr,
-    /// Whose registrations these are: several registrars may use one agent, and each looks after its own.
+    /// Identifies this registrar. Several may share an agent, and each manages only its own registrations.
     pub registrar: String,
-    /// Whether checks may run programs on the agent's machine.
+    /// Whether checks may run scripts on the agent's host.
     pub scripts: HostScripts,
 }
 
-/// Whether a container can have programs run on the agent's machine, outside of itself (`CHECK_SCRIPT`).
+/// Whether a container may define checks that run on the agent's host (`CHECK_SCRIPT`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostScripts {
-    /// It can.
+    /// Script checks are registered.
     Allowed,
-    /// It cannot: whoever builds an image could run anything as the agent's user.
+    /// Script checks are rejected: an image's author could run anything as the agent's user.
     Refused,
 }

@@ -1,4 +1,4 @@
-//! What is to be done so that an agent has registered what runs.
+//! Plans the changes that make an agent's registrations match the running containers.
 
 use super::services::{CONTAINER_KEY, REGISTRATION_KEY};
 use super::{ContainerService, RegistrarOptions, docker_check_id};
@@ -8,14 +8,14 @@ use crate::model::{CheckStatus, ServiceDefinition};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A service of a container, as an agent has it registered.
+/// A container's service as registered with the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerRegistration {
     /// The ID of its container.
     pub container: String,
     /// See [`ContainerService::signature`].
     pub signature: String,
-    /// How the check stands that says what Docker says.
+    /// The state of the check that mirrors Docker's health status.
     pub docker_says: Option<CheckResult>,
 }
 
@@ -29,7 +29,7 @@ pub struct RegisteredServices {
 }
 
 impl RegisteredServices {
-    /// Adds a service of the agent. `docker_says` finds how the check of an ID stands.
+    /// Adds a service of the agent. `docker_says` looks up a check's state by ID.
     pub fn add(
         &mut self,
         registrar: &str,
@@ -54,13 +54,13 @@ impl RegisteredServices {
 pub enum RegistrationChange {
     /// Registers a service, or replaces the one of its ID with all its checks.
     Register(Box<ServiceDefinition>),
-    /// Removes the service of this ID, if it is there.
+    /// Removes the service of this ID, if it exists.
     Deregister(String),
-    /// Tells a check how it stands.
+    /// Updates the check that mirrors Docker's health status.
     Report {
         /// The service that it belongs to.
         service: String,
-        /// What Docker says.
+        /// Docker's health status.
         says: CheckResult,
     },
 }
@@ -75,12 +75,12 @@ impl RegistrationChange {
     }
 }
 
-/// A registration that is not made for now.
+/// A registration that is suppressed for now.
 #[derive(Debug)]
 pub(super) struct HeldBack {
     pub signature: String,
-    /// The container whose service it is, if the agent gave that up (`CHECK_DEREGISTER_AFTER`): until something changes
-    /// about the container. What the agent refused is tried again at the next comparison.
+    /// Set to the container's ID if the agent deregistered the service (`CHECK_DEREGISTER_AFTER`); it then stays
+    /// suppressed until the container changes. A rejected one is retried at the next comparison.
     pub given_up: Option<String>,
 }
 
@@ -91,23 +91,23 @@ pub(super) struct UpContainer<'a> {
     pub services: &'a [ContainerService],
 }
 
-/// What is to be done.
+/// The result of planning.
 #[derive(Debug, Default)]
 pub(super) struct RegistrationPlan {
-    /// In this order.
+    /// To be applied in order.
     pub changes: Vec<RegistrationChange>,
-    /// Services that got another ID than theirs, by the new one, with what to say about it.
+    /// Warnings for services whose ID was taken, by their new ID.
     pub renamed: BTreeMap<String, String>,
 }
 
-/// What is known when a plan is made.
+/// The inputs of a plan.
 pub(super) struct PlanBasis<'a> {
     pub options: &'a RegistrarOptions,
     pub up: Vec<UpContainer<'a>>,
-    /// Containers of which it is not known yet which services they are, or whose services stay though they ended.
+    /// Containers to leave alone: not inspected yet, or exited with their services kept.
     pub untouched: BTreeSet<&'a str>,
     pub registered: &'a RegisteredServices,
-    /// Registrations that are not made for now, by their ID.
+    /// Suppressed registrations, by ID.
     pub held_back: &'a BTreeMap<String, HeldBack>,
 }
 
@@ -117,8 +117,8 @@ struct WantedService<'a> {
 }
 
 impl PlanBasis<'_> {
-    /// The services of containers that are gone go first, so that nothing new is announced beside what is dead. Those
-    /// that only change their ID go last, so that they are never missing.
+    /// Services of dead containers are removed first, so that new ones never appear next to them. Services that only
+    /// change their ID are removed last, so that they are never missing.
     pub fn plan(mut self) -> RegistrationPlan {
         self.up.sort_by(|a, b| (a.started_at, a.id).cmp(&(b.started_at, b.id)));
         let (wanted, renamed) = self.wanted();
@@ -130,7 +130,7 @@ impl PlanBasis<'_> {
         let mut changes: Vec<_> = gone.into_iter().map(|(id, _)| remove(id)).collect();
         changes.extend(self.left_behind(&wanted).map(remove));
         for (id, WantedService { service, .. }) in &wanted {
-            // After a loss of power a service may be back without its check: then it is registered again.
+            // After a power loss a service may come back without its check, and must be registered again.
             let is_whole = |has: &&ContainerRegistration| {
                 if_planted!("container-without-check" => return true);
                 has.docker_says.is_some() || service.docker_says.is_none()
@@ -151,8 +151,7 @@ impl PlanBasis<'_> {
         RegistrationPlan { changes, renamed }
     }
 
-    /// Each service under an ID of its own. Of two that ask for one, that of the container which was started first gets
-    /// it.
+    /// The desired services with unique IDs. On a collision, the container that started first wins.
     fn wanted(&self) -> (BTreeMap<String, WantedService<'_>>, BTreeMap<String, String>) {
         let (mut wanted, mut renamed) = (BTreeMap::<String, WantedService<'_>>::new(), BTreeMap::new());
         for container in &self.up {
@@ -175,19 +174,19 @@ impl PlanBasis<'_> {
         (wanted, renamed)
     }
 
-    /// Who has a service's ID already, of those that this plan does not decide about.
+    /// The holder of a service's ID among the registrations outside this plan.
     fn holder(&self, container: &str, service: &ContainerService) -> Option<String> {
         let id = &service.definition.spec.id;
         let waiting = self.registered.own.get(id).map(|has| has.container.as_str());
         if let Some(other) = waiting.filter(|other| *other != container && self.untouched.contains(other)) {
             return Some(format!("container {}", short(other)));
         }
-        // Under the usual ID nobody but registrator registers: the new registration takes the place of its old one.
+        // Only registrator uses the default ID, so the new registration replaces its old one.
         let is_foreign = service.is_id_chosen && self.registered.others.contains(id);
         is_foreign.then(|| "a service that is not a container's".to_owned())
     }
 
-    /// What registrator registered for containers of this host that do not run any more (`cleanup`).
+    /// Registrator's registrations for containers of this host that no longer run (`cleanup`).
     fn left_behind(&self, wanted: &BTreeMap<String, WantedService<'_>>) -> impl Iterator<Item = &String> {
         let others = self.registered.others.iter().filter(|_| self.options.rules.cleanup);
         let is_of_registrator = |id: &str| {
@@ -200,7 +199,7 @@ impl PlanBasis<'_> {
     }
 }
 
-/// The output of a check that passes is not told again: it changes with each probe.
+/// Whether to report `says`. Output changes of a passing check are skipped, since they come with every probe.
 fn is_change(told: Option<&CheckResult>, says: &CheckResult) -> bool {
     told.is_none_or(|told| told.status != says.status || (says.status != CheckStatus::Passing && told.output != says.output))
 }

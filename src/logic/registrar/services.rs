@@ -1,4 +1,4 @@
-//! Which services a container is.
+//! Derives services from a container.
 
 use super::checks::{CheckSubject, docker_check, docker_says, move_check, own_check};
 use super::tags::forced_tags;
@@ -11,15 +11,13 @@ use crate::model::{ServiceDefinition, ServiceSpec};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The key of a service's metadata with the ID of its container. A container that was made anew under its old name has
-/// another.
+/// Metadata key for the container's ID, which differs when a container is recreated under the same name.
 pub const CONTAINER_KEY: &str = "docker-container";
 
-/// The key of a service's metadata that says who registered it, and what: `REGISTRAR/HASH`.
+/// Metadata key that identifies the registrar and the definition: `REGISTRAR/HASH`.
 pub const REGISTRATION_KEY: &str = "docker-registration";
 
-/// The key of a service's metadata that says what of its container's variables could not be used. `muster services
-/// lint` shows it.
+/// Metadata key that lists the container's invalid variables. `muster services lint` shows it.
 pub const PROBLEM_KEY: &str = "docker-problem";
 
 /// Longest value in metadata, in bytes.
@@ -35,9 +33,9 @@ const GROUP_LABELS: [(&str, &str); 3] = [
 /// A service of a container.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerService {
-    /// As it is to be registered.
+    /// The definition to register.
     pub definition: ServiceDefinition,
-    /// How the check stands that says what Docker says, if the service has it.
+    /// The state of the check that mirrors Docker's health status, if the service has one.
     pub docker_says: Option<CheckResult>,
     /// `80`, or `53:udp`.
     pub port: String,
@@ -58,10 +56,10 @@ struct ContainerPort<'a> {
 /// The services of a container that is up, by registrator's rules. `network` is the container whose network it uses
 /// (`--net container:X`), if that is another one's and known.
 pub fn services_of(container: &Container, network: Option<&Container>, options: &RegistrarOptions) -> Vec<ContainerService> {
-    // Who names a network is reached there, at its own address and port.
+    // A container that names a network is registered with its own address and port in it.
     let is_inner = options.rules.internal || ServiceVariables::of(container, "").text("network").is_some();
     let ports: Vec<ContainerPort<'_>> = ports_of(container).into_iter().filter(|port| is_inner || port.published.is_some()).collect();
-    // Ignored ones count, too: to ignore a port must not rename the service of another.
+    // Ignored ports count too: ignoring one must not rename another port's service.
     let is_one_of_several = ports.len() > 1;
     ports.iter().filter_map(|port| service(container, network, port, is_one_of_several, options)).collect()
 }
@@ -69,7 +67,7 @@ pub fn services_of(container: &Container, network: Option<&Container>, options: 
 /// All ports, by number.
 fn ports_of(container: &Container) -> Vec<ContainerPort<'_>> {
     let exposed = container.config.exposed_ports.keys();
-    // What is only exposed is reached as it is in the host's network and in those without published ports.
+    // With host networking, or a network without publishing, an exposed port is reachable directly.
     let as_it_is = |key: &String| {
         let number = key.split('/').next().unwrap_or_default().to_owned();
         Some(PublishedAddress { host_ip: String::new(), host_port: number })
@@ -163,7 +161,7 @@ fn address(
     let outer_port = published.host_port.parse().unwrap_or(inner_port);
     let mode = container.host_config.network_mode.as_str();
     let is_usual = matches!(mode, "" | "default" | "bridge" | "host") && variables.text("network").is_none();
-    // The port that goes with an address: the host's has the published one, the container's its own.
+    // The host's address goes with the published port, the container's with its own port.
     let (address, port) = match (own, rules.ip) {
         (Some(own), _) if rules.internal => (own.to_owned(), inner_port),
         (_, Some(ip)) if container.network_owner().is_none() => (ip.to_string(), outer_port),
@@ -181,7 +179,7 @@ fn address(
     }
 }
 
-/// The container's own address: in the network that is asked for, in the one it was started in, or in any.
+/// The container's own address: in the requested network, else the one it was started in, else any.
 fn own_address<'a>(container: &'a Container, network: Option<&'a Container>, wanted: Option<&str>) -> Option<&'a str> {
     let at = container.network_owner().map_or(Some(container), |_| network).map(|owner| &owner.network_settings)?;
     let address = |endpoint: &'a super::container::NetworkEndpoint| {
@@ -196,9 +194,9 @@ fn own_address<'a>(container: &'a Container, network: Option<&'a Container>, wan
     named.or(usual).or_else(|| at.networks.values().find_map(address))
 }
 
-/// The variables without a meaning of their own, and what Compose and Swarm know of the container.
+/// Service metadata: unrecognized variables, plus Compose and Swarm labels.
 fn metadata(container: &Container, variables: &ServiceVariables, problems: &mut Vec<String>) -> BTreeMap<String, String> {
-    /// Most pairs that a service may have, less our own three.
+    /// The limit on metadata pairs, minus our own three.
     const MAX_SERVICES: usize = 61;
     let mut meta = BTreeMap::new();
     for (key, variable) in variables.attributes() {
@@ -227,7 +225,7 @@ fn cut(mut text: String) -> String {
     text
 }
 
-/// Writes into a definition whose it is, and a fingerprint of all the rest.
+/// Adds the registrar's name and a fingerprint of the definition to its metadata.
 fn signed(mut definition: ServiceDefinition, registrar: &str) -> ServiceDefinition {
     definition.spec.meta.remove(REGISTRATION_KEY);
     let hash = definition_hash(&definition);
@@ -236,7 +234,7 @@ fn signed(mut definition: ServiceDefinition, registrar: &str) -> ServiceDefiniti
 }
 
 impl ContainerService {
-    /// The same under another ID, because its own is taken.
+    /// A copy with another ID, for when its own is taken.
     pub fn renamed(&self, id: &str, registrar: &str) -> ContainerService {
         let mut definition = self.definition.clone();
         let from = std::mem::replace(&mut definition.spec.id, id.to_owned());
@@ -244,7 +242,7 @@ impl ContainerService {
         ContainerService { definition: signed(definition, registrar), ..self.clone() }
     }
 
-    /// What its registration is recognised by.
+    /// The `REGISTRAR/HASH` value that identifies its registration.
     pub fn signature(&self) -> &str {
         self.definition.spec.meta.get(REGISTRATION_KEY).map_or("", String::as_str)
     }

@@ -5,11 +5,11 @@ use super::variables::split_tags;
 use minijinja::value::Serde;
 use minijinja::{Environment, UndefinedBehavior};
 
-/// What a template may cost, in minijinja's units: one that loops without an end is stopped.
+/// Execution budget of a template, in minijinja's units. It stops endless loops.
 const FUEL: u64 = 10_000;
 
-/// The tags that `template` asks for: text with commas, in which `{{ Config.Hostname }}` stands for what the engine
-/// says of the container.
+/// Renders `template` to comma-separated tags. Expressions like `{{ Config.Hostname }}` read the container's inspect
+/// response.
 pub(super) fn forced_tags(template: &str, container: &Container) -> Result<Vec<String>, String> {
     if !template.contains("{{") && !template.contains("{%") {
         return Ok(split_tags(template));
@@ -21,7 +21,7 @@ pub(super) fn forced_tags(template: &str, container: &Container) -> Result<Vec<S
     rendered.map(|tags| split_tags(&tags)).map_err(|error| error.to_string())
 }
 
-/// Go's way to name a field, which registrator takes: `{{.Config.Hostname}}`.
+/// Converts Go's field syntax, which registrator accepts: `{{.Config.Hostname}}`.
 fn without_dots(template: &str) -> String {
     let mut parts = template.split("{{");
     let first = parts.next().unwrap_or_default().to_owned();

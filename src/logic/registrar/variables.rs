@@ -1,11 +1,11 @@
-//! What a container says of its services: `SERVICE_..` in its environment and its labels.
+//! A container's `SERVICE_*` variables, from its environment and labels.
 
 use super::Container;
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "SERVICE_";
 
-/// What was said, for the service of one port.
+/// The variables that apply to one port.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ServiceVariables(BTreeMap<String, ServiceVariable>);
 
@@ -20,8 +20,8 @@ pub(super) struct ServiceVariable {
 }
 
 impl ServiceVariables {
-    /// What counts for `port`: a variable for the port alone before one for all, and at equal strength a label before
-    /// the environment. Keys are in lower case and without prefix and port: `check_interval`.
+    /// The variables for `port`. Port-specific ones override general ones, and otherwise labels override the
+    /// environment. Keys are lowercase, without prefix and port: `check_interval`.
     pub fn of(container: &Container, port: &str) -> ServiceVariables {
         let env = container.config.env.iter().filter_map(|pair| pair.split_once('='));
         let labels = container.config.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -56,7 +56,7 @@ impl ServiceVariables {
         self.0.get("name").is_some_and(|name| name.is_of_port)
     }
 
-    /// Everything that has no meaning of its own.
+    /// The unrecognized variables, which become metadata.
     pub fn attributes(&self) -> impl Iterator<Item = (&str, &ServiceVariable)> {
         let others = self.0.iter().filter(|(key, _)| !matches!(key.as_str(), "id" | "ignore" | "name" | "tags"));
         others.map(|(key, variable)| (key.as_str(), variable))

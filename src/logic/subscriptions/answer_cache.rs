@@ -1,4 +1,4 @@
-//! The newest answer of every view that anybody subscribes to.
+//! The server's cache of the latest result of every subscribed view.
 
 use super::delta::Delta;
 use crate::acl::Rights;
@@ -10,33 +10,33 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-/// The newest answer of every view that anybody subscribes to: each change is looked at once, however many there are.
+/// The latest result of every subscribed view, so that a change is evaluated once for all subscribers.
 #[derive(Debug, Default)]
 pub struct AnswerCache {
     entries: BTreeMap<Query, CacheEntry>,
-    /// Highest serial number given out.
+    /// Highest serial number issued.
     serial: u64,
     reader: ViewReader,
 }
 
-/// Reads views from states. Those of a large service are made of one list, which follows the changes.
+/// Evaluates views. Those of a large service share one incrementally updated list.
 #[derive(Debug, Default)]
 struct ViewReader {
     lists: BTreeMap<ListSubject, Arc<ServiceList>>,
-    /// Views that were looked at, and rows that were read.
+    /// Work counter: views evaluated plus rows read.
     rows_visited: u64,
 }
 
-/// What makes the next answer of a view cheap.
+/// State kept for the incremental evaluation of a view.
 #[derive(Debug, Default)]
 struct ViewMemory {
-    /// What it took from the list of a large service.
+    /// Its selection from the list of a large service.
     selection: Option<(ListSubject, Selection)>,
     by_node: Option<Box<AnswerByNode>>,
 }
 
 impl ViewReader {
-    /// `kept` is from the last time, with the same rights, and is renewed.
+    /// Evaluates a view and updates `kept`, which must come from a call with the same permissions.
     fn read(&mut self, view: &Query, kept: &mut ViewMemory, state: &State, rights: &Rights, access: &dyn AccessContext) -> Option<Answer> {
         let before = std::mem::take(kept);
         let query = if let Query::ViewOf { view, .. } = view { view.query() } else { view.clone() };
@@ -73,44 +73,44 @@ impl ViewReader {
 #[derive(Debug)]
 struct CacheEntry {
     version: Arc<AnswerVersion>,
-    /// The state up to which the version is known to be the newest.
+    /// The index up to which the version is known to be current.
     checked: Index,
-    /// The rights that it was filtered by.
+    /// The permissions that it was filtered by.
     rights: Rights,
     memory: ViewMemory,
 }
 
-/// One answer of a view.
+/// One version of a view's result.
 #[derive(Debug)]
 pub(super) struct AnswerVersion {
-    /// Grows with every version; no two have the same.
+    /// Unique and increasing.
     pub(super) serial: u64,
     pub(super) answer: Answer,
-    /// The serial number of the version before, and what makes that one into this one.
+    /// The previous version's serial number, and the encoded delta from it.
     pub(super) step: Option<(u64, Bytes)>,
     whole: OnceLock<Option<Bytes>>,
 }
 
 impl AnswerVersion {
-    /// All of it, for who has nothing; `None` if its rows are of a kind that no view has.
+    /// The encoded full snapshot; `None` if views do not support this kind of rows.
     pub(super) fn whole(&self) -> Option<Bytes> {
         self.whole.get_or_init(|| Some(Delta::whole(&self.answer)?.encode())).clone()
     }
 }
 
 impl AnswerCache {
-    /// Views that somebody subscribes to.
+    /// Number of subscribed views.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are none.
+    /// Whether the cache is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The answer of a view in `state`, which has applied `index`, or in a later state that somebody else has shown
-    /// meanwhile; and the index of the state it is known to be right for. `None` if the view's token is refused.
+    /// A view's result in `state` (at `index`), or in a later state that another caller has passed, and the index for
+    /// which it is valid. `None` if the view's token is denied.
     pub(super) fn version(
         &mut self,
         view: &Query,
@@ -128,9 +128,9 @@ impl AnswerCache {
             self.entries.insert(view.clone(), CacheEntry { version: version.clone(), checked: index, rights, memory });
             return Some((version, index));
         };
-        // A reload changes rights without a change of the state.
+        // A reload can change permissions without a state change.
         let same_rights = entry.rights.is_same_as(&rights);
-        // Another subscription has looked at a later state already. A newer answer than asked for is as good.
+        // Another subscription has already evaluated a later state. A newer result is just as good.
         if entry.checked > index || entry.checked == index && same_rights {
             return Some((entry.version.clone(), entry.checked));
         }
@@ -138,12 +138,11 @@ impl AnswerCache {
         if !same_rights {
             entry.memory = ViewMemory::default();
         }
-        // What has not changed has the same index of its last change, as long as the history is the same; it is within
-        // a server's life.
+        // Unchanged data keeps its change index, since history does not diverge while a server runs.
         let old = &entry.version;
         let answer = match view.marks(state).filter(|_| same_rights).map(|marks| marks.at_least(rights.changed_at())) {
             Some(marks) if marks == old.answer.marks => return Some((old.clone(), index)),
-            // Other rows of the table changed: clients are told a higher index, but the rows need not be read again.
+            // Only other rows of the table changed: report the higher index without rereading the rows.
             Some(marks) if marks.changed == old.answer.marks.changed => Answer { marks, ..old.answer.clone() },
             Some(_) | None => self.reader.read(view, &mut entry.memory, state, &rights, access)?,
         };
@@ -156,12 +155,12 @@ impl AnswerCache {
         Some((entry.version.clone(), index))
     }
 
-    /// The work of keeping views current so far.
+    /// Total work spent on keeping views current.
     pub fn rows_visited(&self) -> u64 {
         self.reader.rows_visited
     }
 
-    /// Takes down what nobody holds any more.
+    /// Evicts views without subscribers.
     pub fn tidy(&mut self) {
         self.entries.retain(|_, entry| Arc::strong_count(&entry.version) > 1);
         let used: BTreeSet<_> =

@@ -1,4 +1,4 @@
-//! What makes one answer of a view into a later one.
+//! Deltas between two results of a view.
 
 use super::edit::{self, Edit, EditScript, ServiceName};
 use super::{MalformedUpdate, VERSION};
@@ -12,20 +12,20 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
-/// What makes one answer of a view into a later one, or out of nothing.
+/// The change from one result of a view to a later one, or a full snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Delta {
-    /// How current the later answer is.
+    /// Index marks of the later result.
     marks: IndexMarks,
-    /// What the edits are about.
+    /// What the edits apply to.
     base: Base,
     edits: Edits,
 }
 
-/// What a delta is about.
+/// What a delta applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Base {
-    /// No rows at all: it is a snapshot.
+    /// No rows: the delta is a full snapshot.
     Nothing,
     /// The rows the subscriber holds.
     Held,
@@ -35,24 +35,23 @@ enum Base {
 enum Edits {
     Instances(Vec<Edit<Instance>>),
     Names(Vec<Edit<ServiceName>>),
-    /// A token's policies always come whole.
+    /// A token's permissions, which are always sent in full.
     Grant(Arc<Grant>),
 }
 
-/// The rows a subscriber holds of a view, told by digests: what it needs to go on elsewhere with what it has.
+/// Digests of the rows that a subscriber holds, so that it can resume on another server without a full snapshot.
 ///
-/// The server it comes to need not know its past. A row with the same digest is the same row in every field, however
-/// old and whatever became of the cluster meanwhile, so whatever the server does not find among the digests is sent,
-/// and whatever it does not have is dropped.
+/// The new server needs no history. Equal digests mean equal rows, whatever their age, so it sends the rows that are
+/// not among the digests and drops those that it does not have.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldRows {
-    /// Drawn anew each time: nobody can make two rows of one digest beforehand.
+    /// Random each time, so that collisions cannot be prepared.
     salt: u64,
     /// One for each row, in order.
     rows: Vec<u64>,
 }
 
-/// The rows of an answer of a kind that views have.
+/// The rows of a result, for the kinds that views support.
 enum ViewRows<'a> {
     Instances(&'a InstanceList),
     Names(&'a [ServiceName]),
@@ -109,14 +108,14 @@ impl HeldRows {
         HeldRows { salt, rows }
     }
 
-    /// How many rows an answer has that a holding would tell of.
+    /// The number of digests that a result would have.
     pub(super) fn size(answer: &Answer) -> usize {
         ViewRows::of(&answer.rows).map_or(0, |rows| rows.len())
     }
 }
 
 impl Delta {
-    /// Everything, for who has nothing; `None` if no view has rows of this kind, here and below.
+    /// A full snapshot. Like the constructors below, returns `None` if views do not support this kind of rows.
     pub(super) fn whole(answer: &Answer) -> Option<Delta> {
         let edits = match ViewRows::of(&answer.rows)? {
             ViewRows::Instances(rows) => Edits::Instances(edit::between_lists(InstanceList::EMPTY, rows)),
@@ -126,7 +125,7 @@ impl Delta {
         Some(Delta { marks: answer.marks, base: Base::Nothing, edits })
     }
 
-    /// What makes `old` into `new`.
+    /// The delta from `old` to `new`.
     pub(super) fn between(old: &Answer, new: &Answer) -> Option<Delta> {
         let edits = match (ViewRows::of(&old.rows)?, ViewRows::of(&new.rows)?) {
             (ViewRows::Instances(old), ViewRows::Instances(new)) => Edits::Instances(edit::between_lists(old, new)),
@@ -137,7 +136,7 @@ impl Delta {
         Some(Delta { marks: new.marks, base: Base::Held, edits })
     }
 
-    /// What makes the rows of `holding` into `new`.
+    /// The delta from the rows of `holding` to `new`.
     pub(super) fn resumed(holding: &HeldRows, new: &Answer) -> Option<Delta> {
         let edits = match ViewRows::of(&new.rows)? {
             ViewRows::Instances(rows) => Edits::Instances(found(holding, rows.iter())),
@@ -147,7 +146,7 @@ impl Delta {
         Some(Delta { marks: new.marks, base: Base::Held, edits })
     }
 
-    /// Whether it makes nothing else of `old` than it is.
+    /// Whether applying it to `old` changes nothing.
     pub(super) fn is_idle(&self, old: &Answer) -> bool {
         let rows = match (&self.edits, ViewRows::of(&old.rows)) {
             (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => edit::is_idle(edits, rows.len()),
@@ -158,10 +157,10 @@ impl Delta {
         rows && self.base == Base::Held && self.marks == old.marks
     }
 
-    /// The later answer.
+    /// Applies the delta.
     ///
     /// # Errors
-    /// It was not made for `old`.
+    /// If it was not computed for `old`.
     pub(super) fn apply(self, old: Option<&Answer>) -> Result<Answer, MalformedUpdate> {
         let old = match (self.base, old) {
             // A snapshot replaces whatever is held.
@@ -198,13 +197,12 @@ fn digests<'a, T: Serialize + 'a>(salt: u64, rows: impl Iterator<Item = &'a T>) 
     rows.map(|row| digest(salt, row, &mut scratch)).collect()
 }
 
-/// Two releases may differ in how they digest: then nothing matches, and everything is sent.
+/// If two releases compute digests differently, nothing matches and all rows are sent.
 fn digest<T: Serialize>(salt: u64, row: &T, scratch: &mut Vec<u8>) -> u64 {
     scratch.clear();
     codec::encode_compact_into(scratch, VERSION, row);
     let mut hasher = DefaultHasher::new();
-    // Two rows with one digest would be taken for each other, and the agent would keep the wrong one. With another salt
-    // they differ, so such a mistake ends with the next subscription.
+    // A collision would leave the agent with a wrong row. The salt limits that to one subscription.
     hasher.write_u64(salt);
     hasher.write(scratch);
     hasher.finish()
@@ -213,7 +211,7 @@ fn digest<T: Serialize>(salt: u64, row: &T, scratch: &mut Vec<u8>) -> u64 {
 /// A script that keeps every row of `holding` that `rows` still has.
 fn found<'a, T: edit::ViewRow + 'a>(holding: &HeldRows, rows: impl Iterator<Item = &'a T>) -> Vec<Edit<T>> {
     let mut places: BTreeMap<u64, usize> = BTreeMap::new();
-    // Of rows that repeat, the first: any will do.
+    // Of duplicate rows any will do, so take the first.
     for (place, digest) in holding.rows.iter().enumerate().rev() {
         places.insert(*digest, place);
     }

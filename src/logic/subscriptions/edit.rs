@@ -1,4 +1,4 @@
-//! How one list of rows becomes another: a script of what stays, what goes and what comes.
+//! Edit scripts that turn one list of rows into another.
 
 use super::MalformedUpdate;
 use crate::logic::query::{Instance, InstanceList, ListBuilder};
@@ -18,22 +18,22 @@ const LEAVES_ROWS: MalformedUpdate = MalformedUpdate("it says nothing about some
 
 /// A row of a view.
 pub trait ViewRow: Clone + PartialEq + Serialize + DeserializeOwned {
-    /// How a row that is there already becomes a later one of itself.
+    /// An in-place update of a row.
     type Patch: Clone + PartialEq + std::fmt::Debug + Serialize + DeserializeOwned;
 
-    /// The order of rows in a view, by what names them. Equal rows in this sense are the same row at two times.
+    /// Compares rows by key. Equal keys mean two versions of one row.
     fn order(&self, other: &Self) -> Ordering;
 
-    /// Whether nothing of it differs. Rows shared in memory are told by their addresses.
+    /// Whether the rows are identical. Shared rows are compared by pointer.
     fn is_same(&self, other: &Self) -> bool;
 
-    /// What makes it `later`; `None` if it must be sent whole.
+    /// The patch to `later`; `None` if the row must be sent in full.
     fn patch(&self, later: &Self) -> Option<Self::Patch>;
 
-    /// Its later self.
+    /// Applies a patch.
     ///
     /// # Errors
-    /// The patch was not made for it.
+    /// If the patch was not computed for this row.
     fn patched(&self, patch: Self::Patch) -> Result<Self, MalformedUpdate>;
 }
 
@@ -41,17 +41,17 @@ pub trait ViewRow: Clone + PartialEq + Serialize + DeserializeOwned {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(bound(serialize = "T: ViewRow", deserialize = "T: ViewRow"))]
 pub enum Edit<T: ViewRow> {
-    /// The next so many rows stay.
+    /// Keep this many rows.
     Keep(u32),
-    /// The next so many rows go.
+    /// Drop this many rows.
     Skip(u32),
-    /// A row comes.
+    /// Insert a row.
     Put(T),
-    /// The next row becomes another.
+    /// Patch the next row.
     Patch(T::Patch),
 }
 
-/// A script under construction: runs are joined.
+/// Builds a script, merging adjacent runs.
 pub(super) struct EditScript<T: ViewRow>(Vec<Edit<T>>);
 
 impl<T: ViewRow> EditScript<T> {
@@ -100,14 +100,14 @@ impl<T: ViewRow> EditScript<T> {
     }
 }
 
-/// What makes `old` into `new`: least when both are in order, right in any case.
+/// The script from `old` to `new`. Always correct, and minimal if both are sorted.
 pub(super) fn between<T: ViewRow>(old: &[T], new: &[T]) -> Vec<Edit<T>> {
     let mut script = EditScript::new();
     add_steps(&mut script, old, new);
     script.finish()
 }
 
-/// The same without visiting the rows that both lists share.
+/// Like [`between`], skipping the rows that both lists share.
 pub(super) fn between_lists(old: &InstanceList, new: &InstanceList) -> Vec<Edit<Instance>> {
     let mut script = EditScript::new();
     for stretch in old.stretches_to(new) {
@@ -118,12 +118,11 @@ pub(super) fn between_lists(old: &InstanceList, new: &InstanceList) -> Vec<Edit<
 }
 
 fn add_steps<T: ViewRow>(script: &mut EditScript<T>, old: &[impl Borrow<T>], new: &[impl Borrow<T>]) {
-    // Both lists are in order and are walked side by side, as in the merge step of merge sort. Example, `c2` is a later
-    // `c`:
+    // Merge the two sorted lists. Example, `c2` is a later `c`:
     // | next of `old` | next of `new` | step |
     // | a | a | keep |
     // | b | c2 | b comes before c, so it is gone: skip |
-    // | c | c2 | the same row at two times: patch |
+    // | c | c2 | two versions of one row: patch |
     // | | d | put |
     let mut at = 0;
     for row in new.iter().map(Borrow::borrow) {
@@ -166,10 +165,10 @@ pub(super) fn is_idle<T: ViewRow>(edits: &[Edit<T>], rows: usize) -> bool {
     }
 }
 
-/// What a script makes of `old`.
+/// Applies a script.
 ///
 /// # Errors
-/// It was not made for `old`.
+/// If it was not computed for `old`.
 pub(super) fn apply<T: ViewRow>(old: &[T], edits: Vec<Edit<T>>) -> Result<Vec<T>, MalformedUpdate> {
     let mut rest = old;
     let mut new = Vec::with_capacity(old.len());
@@ -189,15 +188,14 @@ pub(super) fn apply<T: ViewRow>(old: &[T], edits: Vec<Edit<T>>) -> Result<Vec<T>
             }
         }
     }
-    // A script speaks of every old row. One that does not was made for other rows, and what it makes of these is wrong:
-    // the subscription begins anew.
+    // A script covers every old row. One that does not was computed for other rows, so the subscription must restart.
     if rest.is_empty() { Ok(new) } else { Err(LEAVES_ROWS) }
 }
 
-/// The same for a list of instances. The result shares with `old` what has not changed.
+/// Like [`apply`], for an instance list. The result shares unchanged rows with `old`.
 ///
 /// # Errors
-/// It was not made for `old`.
+/// If the script was not computed for `old`.
 pub(super) fn apply_to_list(old: &InstanceList, edits: Vec<Edit<Instance>>) -> Result<InstanceList, MalformedUpdate> {
     let mut list = ListBuilder::new(old);
     for edit in edits {
@@ -223,7 +221,7 @@ pub enum NoPatch {}
 pub struct InstancePatch {
     /// Its node, if it changed.
     pub node: Option<Arc<Node>>,
-    /// Itself, if it changed.
+    /// The instance, if it changed.
     pub service: Option<Arc<Service>>,
     /// Its checks, if any changed.
     pub checks: Option<Vec<Edit<Arc<Check>>>>,
@@ -310,9 +308,9 @@ fn same_checks(one: &[Arc<Check>], other: &[Arc<Check>]) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same(one, other))
 }
 
-/// Names of nodes are told apart, and sorted, without regard to case.
+/// Node names are compared and sorted case-insensitively.
 fn without_case(one: &str, other: &str) -> Ordering {
-    // Nearly always it is the same node in the same spelling: no need to make copies in lower case.
+    // Fast path: usually the spelling is identical, so nothing needs to be lowercased.
     if one == other {
         return Ordering::Equal;
     }

@@ -1,4 +1,4 @@
-//! What an agent's views are told and what they decide.
+//! Inputs and outputs of the subscriber state machine.
 
 use super::MAX_VIEWS;
 use super::wire::{SubscriptionReply, SubscriptionRequest};
@@ -7,14 +7,14 @@ use crate::model::{Index, Instant};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bounds of an agent's views.
+/// Limits on an agent's views.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SubscriptionTuning {
-    /// The least time between two batches once the burst is over; zero is no bound.
+    /// Minimum time between batches after the burst; zero disables the limit.
     pub fetch_interval: Duration,
-    /// Batches taken without a pause between them.
+    /// Number of batches allowed in a burst.
     pub fetch_burst: u32,
-    /// Most views.
+    /// Maximum number of views.
     pub most: usize,
 }
 
@@ -24,54 +24,53 @@ impl Default for SubscriptionTuning {
     }
 }
 
-/// What can happen to an agent's views.
+/// An input to the subscriber.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SubscriberInput {
-    /// A reader uses this view: one of those that [`Query::view`] names.
+    /// A reader uses this view, as returned by [`Query::view`].
     Want(Query),
-    /// A client of this agent saw this index: views that come to be from now on are not older.
+    /// A client of this agent saw this index, so new views must not be older.
     Seen(Index),
-    /// The server's answer to the [`SubscriberOutput::Ask`] under way.
+    /// The response to the pending [`SubscriberOutput::Ask`].
     Reply(SubscriptionReply),
-    /// There was none.
+    /// The pending request failed.
     Failed,
-    /// The server took an [`SubscriberOutput::Change`].
+    /// The server accepted a [`SubscriberOutput::Change`].
     Changed,
-    /// The server did not take it, or gave no answer.
+    /// The server rejected the change or did not respond.
     NotChanged,
-    /// Another server is to be asked from now on.
+    /// Switch to another server.
     Move,
-    /// This machine was suspended: what a server would have told meanwhile, nobody heard.
+    /// The host resumed from suspension and may have missed updates.
     Woke,
 }
 
-/// What an agent's views decide.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SubscriberOutput {
-    /// Ask a server for the next batch. Without a subscription that is any server, and whatever else is under way is
-    /// given up.
+    /// Request the next batch. A new subscription may go to any server, and cancels requests in flight.
     Ask(SubscriptionRequest),
-    /// Tell the server of this subscription what changed, beside the question that waits there.
+    /// Send changes to the set of views, alongside the pending long poll.
     Change(SubscriptionRequest),
-    /// Give up what is under way: the subscription ends.
+    /// Cancel the requests in flight, which ends the subscription.
     HangUp,
-    /// A view has a new answer.
+    /// A view has a new result.
     Fill(Query, Arc<Answer>),
-    /// There is no room for this view, here or at the server: readers ask the servers themselves.
+    /// The agent or the server has no capacity for this view: readers must query the servers directly.
     Refuse(Query),
-    /// A view is no longer held.
+    /// A view was evicted.
     Drop(Query),
-    /// The server broke the rules; for the log.
+    /// Log a protocol violation by the server.
     Fault(String),
 }
 
-/// What the servers vouched for last.
+/// The freshness reported with the last batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LastContact {
-    /// When the last batch came.
+    /// When the batch arrived.
     pub at: Instant,
     /// Whether the server knew a leader then.
     pub known_leader: bool,
-    /// How long before it had heard from it.
+    /// The server's time since its last leader contact.
     pub last_contact: Duration,
 }

@@ -1,20 +1,18 @@
-//! Views: answers that an agent holds and a server keeps current, so that reads which may be a moment old cost nothing
-//! but memory.
+//! Materialized views: query results that an agent caches and a server keeps current, so that slightly stale reads are
+//! served from memory.
 //!
-//! An agent has one subscription, whatever the number of its views. [`SubscribedViews`] is the agent's side, a
-//! [`Machine`](crate::model::Machine): which views are wanted, what each holds, when one is dropped, when to try again.
-//! [`Publisher`] is a server's account of one subscription: what was sent, hence what to send. [`AnswerCache`] holds
-//! the newest answer of every view that anybody subscribes to, so that a change is evaluated, compared and encoded once
-//! for all of them.
+//! An agent has one subscription for all its views. [`SubscribedViews`] is the agent's side, a
+//! [`Machine`](crate::model::Machine) that handles contents, eviction and retries. [`Publisher`] is the server's side
+//! and tracks what was sent. [`AnswerCache`] holds the latest result of every subscribed view, so that a change is
+//! evaluated, diffed and encoded once for all subscribers.
 //!
-//! The agent asks for the next [`UpdateBatch`] and the server answers when there is one; with the next
-//! [`SubscriptionRequest`] the agent says that it took it. So there is back-pressure by itself, what changes meanwhile
-//! adds up to one batch, and nothing needs to be kept to be sent again: if a batch is lost, so is the subscription, and
-//! the agent begins another with what it holds ([`HeldRows`]).
+//! The agent long-polls for the next [`UpdateBatch`], and each [`SubscriptionRequest`] acknowledges the previous one.
+//! That gives back-pressure, and coalesces changes into one batch. Nothing is retransmitted: a lost batch ends the
+//! subscription, and the agent starts another from what it holds ([`HeldRows`]).
 //!
-//! **Indexes never go back.** An agent tells the highest index it has [`seen`](SubscriptionRequest::seen); a server
-//! answers when it has applied that much. Only a leader that proved itself and has less may say that the cluster began
-//! anew ([`HistoryMatch::Anew`]).
+//! **Indexes never go back.** An agent sends the highest index that it has [`seen`](SubscriptionRequest::seen), and a
+//! server responds only once it has applied that. Only a confirmed leader with a lower index may report that the
+//! cluster was rebuilt ([`HistoryMatch::Anew`]).
 
 mod answer_cache;
 mod delta;
@@ -39,34 +37,33 @@ pub use wire::{HistoryMatch, SubscriptionChanges, SubscriptionReply, Subscriptio
 
 use std::time::Duration;
 
-/// The encoding of deltas.
+/// Version of the delta encoding.
 const VERSION: u8 = 1;
 
-/// Most views of one agent. The reads that would need one more are answered by the servers.
+/// Maximum views per agent. Reads that would need another go to the servers.
 pub const MAX_VIEWS: usize = 8_192;
 /// Longest query that becomes a view, in encoded bytes.
 const MAX_NAME_LEN: usize = 4_096;
-/// Most views named in one request.
+/// Maximum views named in one request.
 const NAMES_IN_REQUEST: usize = 1_024;
-/// Most digests in one request: 256 KiB. Views beyond are named in further requests.
+/// Maximum digests per request (256 KiB). Further views follow in later requests.
 pub const MAX_DIGESTS: usize = 32_768;
-/// The longest request, but for its few other fields: all names and all digests that go into one.
+/// Maximum size of a request's names and digests, which is all but a few bytes of it.
 pub const REQUEST_BYTES: usize = NAMES_IN_REQUEST * MAX_NAME_LEN + MAX_DIGESTS * size_of::<u64>();
-/// Bytes of deltas from which on no further one goes into a batch: what computing and sending it costs the others who
-/// share the connection.
+/// Soft limit on a batch's delta bytes, which bounds the delay for other users of the connection.
 pub const BATCH_BYTES: usize = 256 << 10;
-/// How long an agent that takes no batch keeps its subscription.
+/// How long a subscription survives without the agent fetching a batch.
 pub const SUBSCRIPTION_LIFE: Duration = Duration::from_secs(30);
-/// A server with nothing to tell says so after this long.
+/// A server without updates sends an empty batch after this long.
 pub const HEARTBEAT: Duration = Duration::from_secs(10);
-/// Batches of one subscription follow one another by at least this: a burst of changes makes one.
+/// Minimum time between batches of one subscription, so that bursts of changes coalesce.
 pub const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 const _: () = assert!(SUBSCRIPTION_LIFE.as_nanos() > 2 * HEARTBEAT.as_nanos(), "a subscription outlives one lost heartbeat");
 const _: () = assert!(MIN_BATCH_INTERVAL.as_nanos() < HEARTBEAT.as_nanos(), "batches may follow one another faster than heartbeats");
 const _: () = assert!(NAMES_IN_REQUEST <= MAX_VIEWS, "a request names no more views than an agent may have");
 
-/// What a server sent does not fit what it sent before.
+/// An update does not fit what the server sent before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a delta does not fit: {0}")]
 pub struct MalformedUpdate(pub(super) &'static str);

@@ -1,16 +1,15 @@
-//! When to ask again after a failure.
+//! Retry backoff for subscriptions.
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// The first pause after a failure; it doubles with each further one. Half of each is drawn: the agents of a lost
-/// server do not come to the others together.
+/// Initial backoff, doubled on each failure. Half of it is jitter, so that a lost server's agents do not reconnect
+/// together.
 const FIRST: Duration = Duration::from_millis(50);
-/// The longest pause.
 const MAX_DELAY: Duration = Duration::from_secs(2);
 
-/// The pause after the `failures`-th failure in a row, counted from 1.
+/// The backoff after `failures` consecutive failures, counted from 1.
 pub(super) fn pause(failures: u32, rng: &mut ChaCha8Rng) -> Duration {
     let whole = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(MAX_DELAY);
     whole.mul_f64(rng.random_range(0.5..1.0))

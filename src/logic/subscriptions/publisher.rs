@@ -1,4 +1,4 @@
-//! A server's account of one subscription.
+//! The server's side of a subscription.
 
 use super::answer_cache::{AnswerCache, AnswerVersion};
 use super::delta::{Delta, HeldRows};
@@ -14,15 +14,15 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A server's account of one subscription: what it was sent, hence what to send.
+/// The server's state for one subscription: what was sent, and so what is left to send.
 #[derive(Debug, Default)]
 pub struct Publisher {
     views: BTreeMap<u64, PublishedQuery>,
-    /// Numbers that were refused and not yet told so.
+    /// Rejected view numbers that have not been reported yet.
     refused: Vec<u64>,
-    /// The view that is looked at first next time: after a batch that was full, those that did not get into it.
+    /// The view to evaluate first next time, so that those left out of a full batch get their turn.
     next: u64,
-    /// Views that may have changed, came or went since they were last looked at.
+    /// Views that were added, removed or possibly changed since their last evaluation.
     due: BTreeSet<u64>,
 }
 
@@ -35,27 +35,27 @@ struct PublishedQuery {
 /// What the subscriber has of a view.
 #[derive(Debug)]
 enum LastSent {
-    /// What it says it has.
+    /// The digests that it reported.
     Held(Option<HeldRows>),
-    /// What it was sent.
+    /// The version last sent.
     Sent(Arc<AnswerVersion>),
 }
 
-/// What [`Publisher::look`] found.
+/// The result of [`Publisher::look`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct PublishedChange {
-    /// What to send.
+    /// The updates to send.
     pub news: Vec<ViewUpdate>,
-    /// The newest state that it shows.
+    /// The highest index that they reflect.
     pub index: Index,
-    /// Whether everything was looked at: if not, there may be more at once.
+    /// Whether all due views were evaluated. If not, more may be ready immediately.
     pub all: bool,
-    /// The views that were looked at, each with what makes it due again: nothing, if it is gone.
+    /// The evaluated views, each with the topics that make it due again; none if it was removed.
     pub topics: Vec<(u64, Vec<Topic>)>,
 }
 
 impl Publisher {
-    /// Takes views in and out. Those beyond [`MAX_VIEWS`], and what is no view, are refused with the next batch.
+    /// Adds and removes views. Invalid ones and those beyond [`MAX_VIEWS`] are rejected in the next batch.
     pub fn change(&mut self, changes: SubscriptionChanges) {
         for number in changes.remove {
             self.due.extend(self.views.remove(&number).map(|_| number));
@@ -70,29 +70,29 @@ impl Publisher {
         }
     }
 
-    /// Views subscribed to.
+    /// Number of subscribed views.
     pub fn len(&self) -> usize {
         self.views.len()
     }
 
-    /// Whether there are none.
+    /// Whether no view is subscribed.
     pub fn is_empty(&self) -> bool {
         self.views.is_empty()
     }
 
-    /// The topics of these views were touched.
+    /// Marks views as due because their topics fired.
     pub fn touch(&mut self, numbers: impl IntoIterator<Item = u64>) {
         self.due.extend(numbers);
     }
 
-    /// Any view may have changed.
+    /// Marks all views as due.
     pub fn touch_all(&mut self) -> &mut Publisher {
         self.due.extend(self.views.keys());
         self
     }
 
-    /// What the subscriber does not have yet of the views that are due, in `state`, which has applied `index`. It
-    /// counts as sent: a batch that is lost ends the subscription.
+    /// Computes the updates for the due views from `state`, which is at `index`. They count as sent: a lost batch ends
+    /// the subscription.
     pub fn look(&mut self, answers: &mut AnswerCache, index: Index, state: &State, access: &dyn AccessContext) -> PublishedChange {
         let refused = std::mem::take(&mut self.refused).into_iter();
         let mut found = PublishedChange {
@@ -102,8 +102,8 @@ impl Publisher {
             topics: Vec::new(),
         };
         let mut bytes = 0;
-        // From where the last full batch stopped to the end, then from the start: otherwise views with low numbers that
-        // change all the time would keep the others from ever being sent.
+        // Resume where the last full batch stopped and wrap around, so that busy low-numbered views cannot starve the
+        // others.
         while let Some(&number) = self.due.range(self.next..).next().or(self.due.first()) {
             if is_at_bound("view-batch", bytes, BATCH_BYTES, 1) {
                 (found.all, self.next) = (false, number);
@@ -136,12 +136,12 @@ impl Publisher {
     }
 }
 
-/// What brings a subscriber to a version.
+/// What to send to bring a subscriber to a version.
 enum PublishStep {
-    /// Nothing: it is there.
+    /// Nothing: it is up to date.
     None,
     Delta(Bytes),
-    /// Its token is refused, or the version's rows are of a kind that no view has.
+    /// Its token is denied, or views do not support this kind of rows.
     Impossible,
 }
 
@@ -150,8 +150,8 @@ impl PublishedQuery {
         let delta = match &self.last {
             LastSent::Sent(sent) if sent.serial == version.serial => return PublishStep::None,
             LastSent::Sent(sent) => match &version.step {
-                // The subscriber has the version before this one, as nearly all do: they share the same encoded bytes.
-                // One that missed a version gets a delta of its own.
+                // Most subscribers have the previous version and share one encoded delta. One that missed a version
+                // gets its own.
                 Some((from, delta)) if *from == sent.serial => Some(delta.clone()),
                 Some(_) | None => Delta::between(&sent.answer, &version.answer).map(|delta| delta.encode()),
             },

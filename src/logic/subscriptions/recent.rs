@@ -1,35 +1,35 @@
-//! What a server was asked lately: it needs no copy of what it has, but tells its clients what an agent with copies
-//! would.
+//! The views that a server was recently asked for. A server needs no cache, but reports hits and misses as a client
+//! agent would.
 
 use super::MAX_VIEWS;
 use crate::logic::query::Query;
 use crate::model::Instant;
 use std::collections::BTreeMap;
 
-/// Whether a view was used before.
+/// Whether a view was used recently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ViewUse {
-    /// No, or so long ago that an agent would have dropped it.
+    /// Never, or so long ago that a client agent would have evicted it.
     First,
-    /// It was used lately.
+    /// Used recently.
     Again,
 }
 
-/// The views used lately, at most [`MAX_VIEWS`]: the one used longest ago makes room.
+/// An LRU set of at most [`MAX_VIEWS`] views.
 #[derive(Debug, Default)]
 pub struct RecentViews {
     used: BTreeMap<Query, Instant>,
 }
 
 impl RecentViews {
-    /// A view is used.
+    /// Records a use of `view`.
     pub fn note(&mut self, now: Instant, view: &Query) -> ViewUse {
         if let Some(used) = self.used.get_mut(view) {
             let before = std::mem::replace(used, now);
             return if now.since(before) < view.view_life() { ViewUse::Again } else { ViewUse::First };
         }
         if self.used.len() >= MAX_VIEWS {
-            // No index by time: all are looked through only when the table is full and a view is new.
+            // No index by time: the scan runs only when the table is full and a view is new.
             let oldest = self.used.iter().min_by_key(|(_, used)| **used).map(|(view, _)| view.clone());
             oldest.map(|view| self.used.remove(&view));
         }

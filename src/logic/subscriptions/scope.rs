@@ -1,4 +1,4 @@
-//! Which queries views answer, and how.
+//! Maps queries to the views that serve them.
 
 use crate::logic::query::{
     AclQuery, Answer, InstanceList, PreparedFilter, Query, RowFilter, RowShape, RowVerdict, Rows, Selection, ServiceView,
@@ -11,7 +11,7 @@ const STREAMED: std::time::Duration = std::time::Duration::from_secs(20 * 60);
 /// How long any other view is kept, as in Consul's cache.
 const CACHED: std::time::Duration = std::time::Duration::from_secs(72 * 60 * 60);
 
-/// A query that a view answers.
+/// A query that a view can serve.
 enum ViewScope<'a> {
     /// The instances of a service with their health.
     Health { service: &'a str, choice: &'a RowFilter },
@@ -22,7 +22,7 @@ enum ViewScope<'a> {
 }
 
 impl Query {
-    /// What a view shows of this query; `None` if no view answers it. The one list of them.
+    /// The scope of this query; `None` if no view serves it. This is the only list of such queries.
     fn shown(&self) -> Option<ViewScope<'_>> {
         match self {
             Query::HealthService { service, choice } => Some(ViewScope::Health { service, choice }),
@@ -62,17 +62,16 @@ impl Query {
         }
     }
 
-    /// The query of the view that answers this one: all instances, whatever the choice, so that one view serves every
-    /// choice. `None` if no view does: of such queries Consul takes no notice of `cached` either.
+    /// The query of the view that serves this one: all instances, unfiltered, so that one view serves every filter.
+    /// `None` if there is no such view; Consul ignores `cached` on those queries too.
     pub fn view(&self) -> Option<Query> {
-        // `?passing` and `?tag=blue` of `web` share one view with all its instances, and `narrow` picks from it. One
-        // copy, one subscription.
+        // `?passing` and `?tag=blue` of `web` share one view of all its instances, which `narrow` filters.
         let choice = RowFilter::default();
         Some(match self.shown()? {
             ViewScope::Health { service, .. } => Query::HealthService { service: service.to_owned(), choice },
             ViewScope::Rows { service, .. } => Query::CatalogService { service: service.to_owned(), choice },
             ViewScope::Names { choice: asked } if asked.takes_all() => Query::CatalogServices { choice },
-            // The tags of those instances that count are joined on the way, so each choice is a view of its own.
+            // Tags are merged over the matching instances, so each filter needs its own view.
             ViewScope::Names { .. } => self.clone(),
         })
     }
@@ -89,7 +88,7 @@ impl Query {
         Query::ViewOf { token: token.clone(), view: Box::new(view) }
     }
 
-    /// The token whose rights decide what this view shows.
+    /// The token whose permissions filter this view.
     pub(super) fn viewer(&self) -> &Secret {
         match self {
             Query::ViewOf { token, .. } | Query::Acl(AclQuery::GrantOf(token, _)) => token,
@@ -97,7 +96,7 @@ impl Query {
         }
     }
 
-    /// Whether it is one that a view shows as it is.
+    /// Whether this query is itself a view.
     pub(super) fn is_view(&self) -> bool {
         matches!(self, Query::ViewOf { .. } | Query::Acl(AclQuery::GrantOf(..))) || self.view().as_ref() == Some(self)
     }
@@ -111,12 +110,12 @@ impl Query {
         }
     }
 
-    /// Whether Consul answers it from a stream, too.
+    /// Whether Consul also serves it by streaming.
     pub fn is_streamed(&self) -> bool {
         matches!(self, Query::HealthService { .. })
     }
 
-    /// How current its view's answer is, if that can be told without the answer.
+    /// The index marks of its view, if they can be found without evaluating it.
     pub(super) fn marks(&self, state: &State) -> Option<IndexMarks> {
         match self {
             Query::ViewOf { view, .. } => view.query().marks(state),
@@ -132,19 +131,19 @@ impl Query {
         }
     }
 
-    /// Whether it leaves out rows of its view.
+    /// Whether it filters out rows of its view.
     pub fn narrows(&self) -> bool {
         matches!(self.shown(), Some(ViewScope::Health { choice, .. } | ViewScope::Rows { choice, .. }) if !choice.takes_all())
     }
 
-    /// Answers from the answer of its view.
+    /// Derives this query's result from that of its view.
     pub fn narrow(&self, wide: &Answer) -> Answer {
         let (Some(chooser), Rows::Instances(instances)) = (self.narrowing(), &*wide.rows) else { return wide.clone() };
         let rows = instances.iter().filter(|instance| chooser.takes_instance(instance)).cloned().collect();
         Answer { rows: Rows::Instances(rows).into(), ..*wide }
     }
 
-    /// What [`Query::narrow`] takes from `instances`. `before` is what it took from another version of them.
+    /// Incremental [`Query::narrow`]. `before` is the selection from another version of `instances`.
     pub fn narrow_again(&self, instances: &InstanceList, before: &Selection) -> Selection {
         let chooser = self.narrowing();
         let takes = |instance: &_| chooser.as_ref().is_none_or(|chooser| chooser.takes_instance(instance));

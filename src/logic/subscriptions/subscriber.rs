@@ -1,20 +1,20 @@
-//! The agent's side: which views are wanted, and what each holds.
+//! The agent's side of a subscription: the wanted views and their contents.
 //!
-//! One long call to one server is enough for all views. Example, with the indexes that are exchanged:
+//! One long poll to one server serves all views. Example, with the indexes exchanged:
 //!
 //! ```text
 //! reader wants `web`        ask {no id, seen 40, add web}           ─▶ server
 //!                           ◀─ batch {id 7, index 52, web: all rows}
-//!                           ask {id 7, seen 52}                     ─▶ waits there for news
-//! reader wants `db`         change {id 7, add db}                   ─▶ beside the call that waits
+//!                           ask {id 7, seen 52}                     ─▶ blocks until a change
+//! reader wants `db`         change {id 7, add db}                   ─▶ alongside the long poll
 //!                           ◀─ batch {id 7, index 58, db: all rows}
-//! the server stops          no answer: a pause, then
+//! the server stops          no response: back off, then
 //!                           ask {no id, seen 58, add web and db with digests of the rows held} ─▶ another server
 //!                           ◀─ batch {id 3, index 61, web: what changed}
 //! ```
 //!
-//! `seen` never goes back for readers: a server that has applied less than 58 must catch up before it answers, or is
-//! left for another.
+//! `seen` never goes back for readers: a server that has applied less than 58 must catch up before it responds, or the
+//! agent moves to another.
 
 use super::delta::{Delta, HeldRows};
 use super::interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
@@ -33,12 +33,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A view that was used less than this ago does not make room for another.
+/// A view used within this time is not evicted for another.
 const WARM: Duration = Duration::from_secs(60);
-/// How long a view that a server refused is not asked for again.
+/// Delay before a view that a server rejected is requested again.
 const REFUSED: Duration = Duration::from_secs(60);
 
-/// An agent's views. Deterministic: chance is the seed's.
+/// An agent's views. Deterministic for a given seed.
 #[derive(Debug)]
 pub struct SubscribedViews {
     tuning: SubscriptionTuning,
@@ -48,17 +48,17 @@ pub struct SubscribedViews {
     queries: BTreeMap<u64, Query>,
     last_number: u64,
     seen: Index,
-    /// What the question under way says of it.
+    /// The value of `seen` in the pending request.
     floor: Index,
     link: SubscriptionLink,
-    /// Numbers of views that the subscription does not know of, and of dropped ones that it does.
+    /// View numbers that the server has yet to learn about: added or dropped.
     unknown: BTreeSet<u64>,
     dropped: Vec<u64>,
-    /// A change is under way.
+    /// Whether a change request is in flight.
     changing: bool,
     failures: u32,
     contact: LastContact,
-    /// No view can be too old before this.
+    /// No view expires before this time.
     sweep: Option<Instant>,
     outputs: VecDeque<SubscriberOutput>,
 }
@@ -71,19 +71,19 @@ struct SubscribedView {
     refused: Option<Instant>,
 }
 
-/// Where the subscription is.
+/// The state of the subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SubscriptionLink {
-    /// Nothing is wanted.
+    /// No views are wanted.
     Idle,
-    /// A question waits at a server; without a subscription it is the first.
+    /// A long poll is pending. `id` is `None` for the first.
     Asking { id: Option<u64> },
-    /// It is not time yet to ask.
+    /// Waiting before the next request.
     Resting { id: Option<u64>, until: Instant },
 }
 
 impl SubscribedViews {
-    /// Bounds fetches anew. The same bound again forgets nothing of what was fetched lately.
+    /// Sets the fetch rate limit. An unchanged limit keeps its state.
     pub fn limit_fetches(&mut self, interval: Duration, burst: u32) {
         if (interval, burst) != (self.tuning.fetch_interval, self.tuning.fetch_burst) {
             (self.tuning.fetch_interval, self.tuning.fetch_burst) = (interval, burst);
@@ -91,7 +91,7 @@ impl SubscribedViews {
         }
     }
 
-    /// None yet.
+    /// Starts with no views.
     pub fn new(now: Instant, tuning: SubscriptionTuning, seed: u64) -> SubscribedViews {
         SubscribedViews {
             pace: RateLimit::new(tuning.fetch_interval, tuning.fetch_burst),
@@ -113,22 +113,22 @@ impl SubscribedViews {
         }
     }
 
-    /// What is held of a view.
+    /// The cached result of a view.
     pub fn answer(&self, view: &Query) -> Option<&Arc<Answer>> {
         self.views.get(view)?.answer.as_ref()
     }
 
-    /// How many are wanted.
+    /// Number of views.
     pub fn len(&self) -> usize {
         self.views.len()
     }
 
-    /// Whether none are.
+    /// Whether there are no views.
     pub fn is_empty(&self) -> bool {
         self.views.is_empty()
     }
 
-    /// How long no server has vouched for what is held: zero while one would tell what changes.
+    /// Time since a server last confirmed the cached data; zero while a subscription is live.
     pub fn age(&self, now: Instant) -> Duration {
         match self.link {
             SubscriptionLink::Asking { id: Some(_) } => Duration::ZERO,
@@ -141,7 +141,7 @@ impl SubscribedViews {
         self.seen
     }
 
-    /// What the servers vouched for last.
+    /// The freshness reported with the last batch.
     pub fn contact(&self) -> LastContact {
         self.contact
     }
@@ -152,7 +152,7 @@ impl SubscribedViews {
             if view.refused.is_some_and(|until| until > now) {
                 return self.outputs.push_back(SubscriberOutput::Refuse(query));
             }
-            // The refusal has run out: name the view to the server once more.
+            // The rejection has expired: request the view again.
             if view.refused.take().is_some() {
                 self.unknown.insert(view.number);
                 self.tell(now);
@@ -173,7 +173,7 @@ impl SubscribedViews {
         self.tell(now);
     }
 
-    /// Drops the view that was not used for the longest time, unless that is not long.
+    /// Evicts the least recently used view, unless it is still warm.
     fn make_room(&mut self, now: Instant) -> bool {
         let oldest = self.views.iter().min_by_key(|(_, view)| (view.used, view.number));
         match oldest.filter(|(_, view)| now.since(view.used) >= WARM).map(|(query, _)| query.clone()) {
@@ -188,14 +188,14 @@ impl SubscribedViews {
     fn remove(&mut self, query: &Query) {
         let Some(view) = self.views.remove(query) else { return };
         self.queries.remove(&view.number);
-        // The server must only be told to forget what it was told of.
+        // The server needs a removal only for a view that it knows.
         if !self.unknown.remove(&view.number) {
             self.dropped.push(view.number);
         }
         self.outputs.push_back(SubscriberOutput::Drop(query.clone()));
     }
 
-    /// Sees to it that the server learns what it does not know.
+    /// Sends pending view changes to the server.
     fn tell(&mut self, now: Instant) {
         match self.link {
             SubscriptionLink::Idle => self.ask_when_due(now, None),
@@ -226,16 +226,16 @@ impl SubscribedViews {
         }
         self.pace.spend(now);
         self.link = SubscriptionLink::Asking { id };
-        // What a change under way tells is not told twice.
+        // Do not repeat what a change in flight already carries.
         let changes = if self.changing { SubscriptionChanges::default() } else { self.next_changes() };
         self.floor = self.seen;
         self.outputs.push_back(SubscriberOutput::Ask(SubscriptionRequest { subscription: id, seen: self.seen, changes }));
     }
 
-    /// As much of what the subscription does not know as goes into one request.
+    /// The pending view changes that fit into one request.
     fn next_changes(&mut self) -> SubscriptionChanges {
         let mut changes = SubscriptionChanges { add: Vec::new(), remove: std::mem::take(&mut self.dropped) };
-        // Digests are short. A new salt each time keeps two rows that collide once from colliding for ever.
+        // Digests are short. A new salt each time keeps a collision from persisting.
         let salt = self.rng.random();
         let mut digests = 0;
         while let Some(number) = self.unknown.first().copied()
@@ -274,7 +274,7 @@ impl SubscribedViews {
         }
     }
 
-    /// Takes a batch; the subscription to go on with.
+    /// Applies a batch, and returns the subscription ID to continue with.
     fn take(&mut self, now: Instant, id: Option<u64>, batch: UpdateBatch) -> Result<u64, String> {
         if id.is_some_and(|id| id != batch.subscription) {
             return Err(format!("subscription {id:?} was answered as {}", batch.subscription));
@@ -284,18 +284,17 @@ impl SubscribedViews {
                 return Err(format!("index {} was sent to an agent that has seen {}", batch.index, self.floor));
             }
             HistoryMatch::Same => self.seen = self.seen.max(batch.index),
-            // The servers were set up anew, and a leader proved it: only then may the index go back.
+            // A confirmed leader reports a rebuilt cluster. Only then may the index go back.
             HistoryMatch::Anew => self.seen = batch.index,
         }
         for ViewUpdate { number, verdict } in batch.news {
-            // One that was dropped meanwhile is none of ours.
+            // Skip views that were dropped meanwhile.
             let Some(query) = self.queries.get(&number) else { continue };
             let view = self.views.get_mut(query).expect("a number belongs to a view");
             let filtered = matches!(verdict, ViewState::Filtered(_));
             match verdict {
                 ViewState::Changed(delta) | ViewState::Filtered(delta) => {
-                    // A batch that fails half way leaves some views newer than others. That is no harm: the next
-                    // subscription names for each what is held of it.
+                    // A partly applied batch is harmless: the next subscription reports what each view holds.
                     let delta = Delta::decode(&delta).map_err(|e| e.to_string())?;
                     let answer = Arc::new(Answer { filtered, ..delta.apply(view.answer.as_deref()).map_err(|e| e.to_string())? });
                     view.answer = Some(answer.clone());
@@ -311,10 +310,10 @@ impl SubscribedViews {
         Ok(batch.subscription)
     }
 
-    /// The subscription is lost: another begins after a pause.
+    /// Handles a lost subscription: starts another after a backoff.
     fn fail(&mut self, now: Instant) {
         if let SubscriptionLink::Asking { id: Some(_) } = self.link {
-            // Until a moment ago somebody would have told of changes.
+            // The data was current until just now.
             self.contact.at = now;
         }
         self.failures += 1;
@@ -323,15 +322,15 @@ impl SubscribedViews {
         self.link = if self.views.is_empty() { SubscriptionLink::Idle } else { SubscriptionLink::Resting { id: None, until } };
     }
 
-    /// Ends the subscription if there is one, and goes on with `next`.
+    /// Handles a failed change request by restarting the subscription.
     fn not_changed(&mut self, now: Instant) {
         if !self.changing {
             return;
         }
         self.changing = false;
         if self.link != SubscriptionLink::Idle {
-            // The server may have taken the change or not. A new subscription names every view, which is right either
-            // way.
+            // The server may or may not have applied the change. A new subscription names every view, which is correct
+            // either way.
             self.outputs.push_back(SubscriberOutput::HangUp);
             self.fail(now);
         }
@@ -353,8 +352,8 @@ impl SubscribedViews {
         }
     }
 
-    /// Nobody vouched for what is held since the last batch, so that is how old it is. The answer to a first question
-    /// may have come before, too.
+    /// Handles a resume from suspension: the data is as old as the last batch. A pending first response may predate the
+    /// suspension too.
     fn wake(&mut self, now: Instant) {
         match self.link {
             SubscriptionLink::Asking { .. } | SubscriptionLink::Resting { id: Some(_), .. } => self.reset(now),
@@ -362,14 +361,14 @@ impl SubscribedViews {
         }
     }
 
-    /// Gives the subscription up for another.
+    /// Abandons the subscription and starts a new one.
     fn reset(&mut self, now: Instant) {
         self.outputs.push_back(SubscriberOutput::HangUp);
         self.changing = false;
         self.ask_when_due(now, None);
     }
 
-    /// Drops what was not used for too long.
+    /// Evicts views that have been unused for too long.
     fn drop_unused(&mut self, now: Instant) {
         let over = |query: &Query, view: &SubscribedView| view.used + query.view_life() <= now;
         let unused: Vec<Query> = self.views.iter().filter(|(query, view)| over(query, view)).map(|(query, _)| query.clone()).collect();

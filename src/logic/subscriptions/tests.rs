@@ -1,5 +1,4 @@
-//! Agents, servers and the calls between them, without sockets: whatever happens, views end as the servers' answers and
-//! never go back.
+//! Agents and servers without sockets: under any faults, views converge to the servers' results and never go back.
 
 mod world;
 
@@ -166,7 +165,7 @@ fn a_batch_that_is_full_leaves_the_rest_to_the_next_which_begins_there() {
     loop {
         let found = publisher.touch_all().look(&mut answers, index, &state, &Unprotected);
         order.extend(found.news.iter().map(|news| news.number));
-        // The first view changes all the time: the others come all the same.
+        // The first view changes constantly, but must not starve the others.
         index += 1;
         Change::Check { node: 1, service: 0, status: if index % 2 == 0 { CheckStatus::Critical } else { CheckStatus::Passing } }
             .apply(&mut state, index);
@@ -251,8 +250,7 @@ fn happening() -> impl Strategy<Value = Happening> {
 }
 
 proptest! {
-    /// Three servers of which two lag, an agent that is sent from one to another, calls that are lost, clusters that
-    /// begin anew.
+    /// Three servers of which two lag, with server switches, lost RPCs and cluster rebuilds.
     #[test]
     fn after_quiet_every_view_is_the_servers_answer_and_no_index_went_back(
         seed in any::<u64>(),

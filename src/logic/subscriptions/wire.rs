@@ -1,4 +1,4 @@
-//! What agents and servers say to each other about views.
+//! The RPC messages of subscriptions.
 
 use super::HeldRows;
 use crate::logic::query::Query;
@@ -7,18 +7,18 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// An agent asks for the next batch, and confirms the one before.
+/// Requests the next batch and acknowledges the previous one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionRequest {
-    /// Its subscription; `None` begins one.
+    /// The subscription ID; `None` starts a new one.
     pub subscription: Option<u64>,
     /// Nothing older than this may be sent: clients of the agent have seen it.
     pub seen: Index,
-    /// What else it wants, or no longer.
+    /// Views to add and remove.
     pub changes: SubscriptionChanges,
 }
 
-/// What an agent wants, or no longer wants.
+/// Changes to an agent's set of views.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionChanges {
     /// New views.
@@ -28,7 +28,7 @@ pub struct SubscriptionChanges {
 }
 
 impl SubscriptionChanges {
-    /// Whether there are none.
+    /// Whether there are no changes.
     pub fn is_empty(&self) -> bool {
         self.add.is_empty() && self.remove.is_empty()
     }
@@ -37,39 +37,39 @@ impl SubscriptionChanges {
 /// A view an agent wants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WantedView {
-    /// What deltas will call it, chosen by the agent and used once in a subscription.
+    /// Identifies the view in updates. Chosen by the agent, and not reused within a subscription.
     pub number: u64,
-    /// What it shows.
+    /// The view's query.
     pub query: Query,
-    /// What the agent holds of it.
+    /// Digests of the rows that the agent already holds.
     pub holding: Option<HeldRows>,
 }
 
-/// What a server says to an [`SubscriptionRequest`].
+/// The response to a [`SubscriptionRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SubscriptionReply {
-    /// News, or that there are none.
+    /// Updates, or an empty heartbeat.
     Batch(UpdateBatch),
-    /// It does not know the subscription, or no longer: the agent begins another.
+    /// Unknown or expired subscription: the agent starts another.
     Unknown,
-    /// It has not applied what the agent has seen, and does not know whether anybody has: the agent asks another.
+    /// The server has not applied the agent's index and cannot tell whether it exists: the agent tries another.
     Behind,
-    /// It holds as many subscriptions as it can, or none at all: the agent asks another.
+    /// The server is at its subscription limit, or serves none: the agent tries another.
     Full,
 }
 
-/// What has changed about an agent's views.
+/// Updates to an agent's views.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct UpdateBatch {
-    /// The subscription.
+    /// The subscription ID.
     pub subscription: u64,
-    /// The newest index of the server's state that anything in here shows.
+    /// The highest index that the batch reflects.
     pub index: Index,
     /// Whether the history is the one the agent has seen.
     pub history: HistoryMatch,
     /// Whether the server knows a leader.
     pub known_leader: bool,
-    /// How long ago it heard from the leader; zero on the leader.
+    /// Time since the last leader contact; zero on the leader.
     pub last_contact: Duration,
     /// At most one for each view.
     pub news: Vec<ViewUpdate>,
@@ -78,28 +78,28 @@ pub struct UpdateBatch {
 /// Whether a server's history is the one an agent has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryMatch {
-    /// It goes on.
+    /// The same history.
     Same,
-    /// The cluster began anew, and its indexes with it.
+    /// The cluster was rebuilt, and its indexes restarted.
     Anew,
 }
 
-/// What became of one view.
+/// An update to one view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewUpdate {
     /// The number that the agent gave the view.
     pub number: u64,
-    /// Its news.
+    /// The change or rejection.
     pub verdict: ViewState,
 }
 
-/// What a server has to say of a view.
+/// The content of an update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ViewState {
-    /// It changed: an encoded [`Delta`](super::Delta), the same bytes for everyone who holds the same.
+    /// An encoded [`Delta`](super::Delta), shared by all subscribers with the same base.
     Changed(#[serde(with = "octets")] Bytes),
-    /// It is not served, here or not to this agent: too many, or of a kind that no view is.
+    /// Rejected: too many views, or not a valid view.
     Refused,
-    /// Like `Changed`, and rows are left out that the view's token may not see.
+    /// Like `Changed`, with rows filtered out by ACLs.
     Filtered(#[serde(with = "octets")] Bytes),
 }

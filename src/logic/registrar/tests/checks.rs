@@ -1,4 +1,4 @@
-//! Checks that containers ask for, and what Docker says of them.
+//! Checks that containers define, and Docker's health status.
 
 use super::{container, options, problem, services, with};
 use crate::logic::registrar::HostScripts;

@@ -1,4 +1,4 @@
-//! The registrar between an engine and an agent that are played here.
+//! The registrar with a fake Docker engine and a fake agent.
 
 use super::{container, options, read, with, with_rules};
 use crate::config::DeregisterMode;
@@ -20,7 +20,7 @@ struct Site {
     now: Instant,
     containers: BTreeMap<String, Value>,
     services: BTreeMap<String, (ServiceDefinition, CheckResult)>,
-    /// Answers under way.
+    /// Responses in flight.
     answers: Vec<RegistrarInput>,
     /// What was done, in order.
     done: Vec<String>,
@@ -41,7 +41,7 @@ impl Site {
         }
     }
 
-    /// Starts a container that is told of by nobody.
+    /// Starts a container without an event.
     fn put(&mut self, name: &str, env: &[&str]) -> String {
         self.put_value(with(
             container(name, "web", &[("80/tcp", 8000)], env),
@@ -148,7 +148,7 @@ impl Site {
         registered
     }
 
-    /// Gives answers until nothing is asked any more.
+    /// Delivers responses until no request is pending.
     fn calm(&mut self) {
         while !self.answers.is_empty() {
             let answer = self.answers.remove(0);
@@ -183,7 +183,7 @@ fn what_is_dead_goes_first_and_a_comparison_without_a_difference_writes_nothing(
     site.tell(RegistrarInput::Disconnected);
     site.containers.remove(&old);
     site.put("new", &[]);
-    // Another life of the registrar, after its host was started again.
+    // The registrar restarts after a host reboot.
     site.registrar = Registrar::new(options());
     site.tell(RegistrarInput::Connected);
     assert_eq!(site.news(), ["compare", "deregister hostname:old:80", "register hostname:new:80"]);
@@ -349,20 +349,20 @@ fn cleanup_removes_what_registrator_left_and_nothing_else() {
     }
 }
 
-/// Something that happens to a site.
+/// One random step.
 #[derive(Debug, Clone)]
 enum Turn {
-    /// A container starts, ends, pauses or changes its health; it is told so many times.
+    /// A container starts, ends, pauses or changes its health; the event is sent this many times.
     Container {
         number: u8,
         state: u8,
         told: u8,
     },
-    /// The stream of events ends, or is there again.
+    /// The event stream disconnects or reconnects.
     Stream(bool),
-    /// One of the answers comes, or is lost if it cannot be given.
+    /// A response is delivered or lost.
     Answer(usize, bool),
-    /// Somebody removes a service.
+    /// A service is removed by hand.
     Removed(u8),
     Wait(u64),
 }

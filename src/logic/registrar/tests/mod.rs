@@ -25,7 +25,7 @@ fn with_rules(change: impl FnOnce(&mut ContainerRules)) -> RegistrarOptions {
     options
 }
 
-/// A container that runs, with these ports published: `80/tcp` at `8000`. Nothing at 0 is exposed only.
+/// A running container with these published ports, such as `80/tcp` at `8000`. Port 0 means exposed only.
 fn container(name: &str, image: &str, ports: &[(&str, u16)], env: &[&str]) -> Value {
     let published = |port: u16| match port {
         0 => Value::Null,
@@ -47,7 +47,7 @@ fn read(value: Value) -> Container {
     serde_json::from_value(value).expect("a container")
 }
 
-/// The same with another value at a place such as `/HostConfig/NetworkMode`.
+/// Replaces the value at a JSON pointer such as `/HostConfig/NetworkMode`.
 fn with(mut container: Value, place: &str, value: Value) -> Value {
     *container.pointer_mut(place).unwrap_or_else(|| panic!("{place} is there")) = value;
     container
@@ -66,7 +66,7 @@ fn shown(services: &[ContainerService]) -> Vec<String> {
     shown.collect()
 }
 
-/// What the container says of a service, without what we add.
+/// A service's metadata without the keys that we add.
 fn attributes(service: &ContainerService) -> Vec<(&str, &str)> {
     let pairs = service.definition.spec.meta.iter().filter(|(key, _)| !key.starts_with("docker-"));
     pairs.map(|(key, value)| (key.as_str(), value.as_str())).collect()

@@ -1,4 +1,4 @@
-//! Registrator's rules one by one, with what is easily done wrong.
+//! Registrator's rules, with their edge cases.
 
 use super::{attributes, container, options, problem, read, services, shown, with, with_rules};
 use crate::logic::registrar::{CONTAINER_KEY, services_of};

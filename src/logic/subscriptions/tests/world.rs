@@ -1,4 +1,4 @@
-//! One agent, three servers of one cluster, and whatever happens to them.
+//! A model of one agent and three servers.
 
 use crate::logic::access::Unprotected;
 use crate::logic::query::{Answer, Query, RowFilter};
@@ -111,16 +111,16 @@ pub(super) fn state_of(instances: usize, service: &str) -> (State, Index) {
     (state, index)
 }
 
-/// What can happen.
+/// One random step.
 #[derive(Debug, Clone)]
 pub(super) enum Happening {
     /// The leader commits.
     Change(Change),
     /// A reader uses a view.
     Want(usize),
-    /// The server answers the question that waits.
+    /// The server responds to the pending long poll.
     Publish,
-    /// The server takes the change that waits.
+    /// The server applies the pending change request.
     PublishChange,
     /// A server applies all that is committed.
     Replicate(usize),
@@ -128,9 +128,9 @@ pub(super) enum Happening {
     Pass(u64),
     /// A server forgets its subscriptions: it restarted, or the agent was away for too long.
     Lose(usize),
-    /// The agent is to keep to another server.
+    /// The agent switches to another server.
     MoveTo(usize),
-    /// The cluster is set up anew, without its past.
+    /// The cluster is rebuilt from scratch.
     Rebuild,
     /// Views go out of use.
     LongSilence,
@@ -150,7 +150,7 @@ pub(super) struct World {
     servers: [Server; 3],
     log: Vec<Change>,
     views: SubscribedViews,
-    /// The server the agent keeps to, and the one that its subscription is at.
+    /// The agent's preferred server, and the one that holds its subscription.
     preferred: usize,
     at: usize,
     question: Option<SubscriptionRequest>,
@@ -215,7 +215,7 @@ impl World {
     }
 
     fn reset(&mut self) {
-        // Whether an agent can tell depends on how far the new one has come.
+        // Whether an agent can detect this depends on the new cluster's index.
         self.shown.clear();
         self.log.clear();
         self.servers = Default::default();
@@ -257,7 +257,7 @@ impl World {
         self.views.check_invariants();
     }
 
-    /// A question that is given up takes its subscription with it.
+    /// Cancelling a request ends its subscription.
     fn hang_up(&mut self) {
         if let Some(subscription) = self.question.take().and_then(|ask| ask.subscription) {
             self.servers[self.at].subscriptions.remove(&subscription);
@@ -278,11 +278,11 @@ impl World {
         }
     }
 
-    /// What [`crate::agent`] does with a question, without the waiting.
+    /// What [`crate::agent`] does with a request, without blocking.
     fn publish(&mut self) {
         let Some(ask) = self.question.clone() else { return };
         let Some(history) = self.history(ask.seen) else {
-            // As the driver does: it turns to another.
+            // Like the driver, switch to another server.
             (self.question, self.preferred) = (None, (self.preferred + 1) % 3);
             return self.feed(SubscriberInput::Reply(SubscriptionReply::Behind));
         };
@@ -297,7 +297,7 @@ impl World {
             return self.feed(SubscriberInput::Reply(SubscriptionReply::Unknown));
         };
         publisher.change(ask.changes);
-        // The question may have to wait: its changes are taken, and not taken again.
+        // The request may block; its changes must be applied only once.
         self.question =
             Some(SubscriptionRequest { subscription: ask.subscription, seen: ask.seen, changes: SubscriptionChanges::default() });
         let found = publisher.touch_all().look(&mut server.answers, server.index, &server.state, &Unprotected);
@@ -326,7 +326,7 @@ impl World {
         }
     }
 
-    /// Everything is applied, and everybody is heard.
+    /// Replicates everything and delivers all responses.
     pub(super) fn settle(&mut self) {
         for _ in 0..60 {
             (0..3).for_each(|server| self.replicate(server));
@@ -343,7 +343,7 @@ impl World {
             let (held, answer) = (self.views.answer(&query), query.answer(&leader.state));
             let held = held.unwrap_or_else(|| panic!("{query:?} was never filled"));
             assert_eq!(held.rows, answer.rows, "{query:?}");
-            // The index of what is not there moves with others, of which nobody is told.
+            // A missing service's index moves with unrelated changes, which are not published.
             assert_eq!(held.marks.changed, answer.marks.changed, "{query:?}");
         }
     }
