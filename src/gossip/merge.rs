@@ -4,11 +4,11 @@
 //! 2. At one incarnation the state only moves along the arrows:
 //!
 //! ```text
-//!    Here ── says that it leaves ──▶ Leaving
+//!    Here ───── leave intent ──────▶ Leaving
 //!      │                                │
 //!   declared dead                  declared dead
 //!      ▼                                ▼
-//!   Failed ── said that it leaves ──▶ Left
+//!   Failed ───── leave intent ──────▶ Left
 //! ```
 //!
 //! Example: n3 announces at incarnation 7 that it leaves, then stops. One member receives "leaving" and then "failed",

@@ -53,7 +53,7 @@ pub fn setup(n: usize) -> GossipSetup {
     }
 }
 
-/// A machine that knows these others.
+/// The state machine of member `n`, with `others` as live members.
 pub fn machine_among(n: usize, others: &[usize]) -> Gossip {
     let mut machine = Gossip::new(start(), setup(n));
     machine.acquaint(start(), others.iter().map(|n| (profile(*n), 0)));

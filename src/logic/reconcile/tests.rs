@@ -262,7 +262,7 @@ fn a_restored_node_gives_its_name_up_to_the_machine_that_has_it_now() {
     let mut leader = Leader::new();
     leader.hear(EventKind::Joined, server("s1", 7));
     leader.list("s1", ServiceSpec::new("api", "api"));
-    // The pool never knew the machine with id 7: nobody said that it failed.
+    // Gossip never knew the node with ID 7, so it was never reported as failed.
     leader.pass(&[server("s1", 2)], PoolView::Connected);
     let node = leader.state.nodes().get("s1").unwrap();
     assert_eq!((node.spec.id, node.spec.address.as_str()), (Some(NodeId::from_u128(2)), "10.0.0.2"));
