@@ -1,4 +1,4 @@
-//! The laws on real loopback sockets, and what only real sockets have.
+//! The RPC laws on real loopback sockets, and cases that only those have.
 
 use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
@@ -83,7 +83,7 @@ async fn a_peer_that_reads_nothing_costs_a_bounded_amount_of_replies_and_then_it
     }
     let pushed = std::future::poll_fn(|cx| wire.poll_write(cx)).await;
     assert!(pushed.is_ok());
-    // The server closes once nothing was taken for `stalled`: only then does a write meet an end.
+    // The server closes after `stalled` without a read. Only then does a write fail.
     let refused = async { while wire.send(&Frame::plain(FrameKind::Cancel, 1, Bytes::new())).await.is_ok() {} };
     crate::runtime::timeout::<Tokio, _>(Duration::from_secs(9), refused).await.expect("the server closes");
     let made = handler.0.load(Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Handshakes between agents with certificates of one authority, over memory.
+//! In-memory handshakes between agents with certificates from one CA.
 
 use super::{AgentTls, MaybeTls, NotSecured, PeerAdmission, ReadFiles, TlsSetup};
 use crate::config::{TlsFiles, TlsSettings, TlsVersion};
@@ -12,7 +12,7 @@ const AUTHORITY: &str = include_str!("../../tests/tls/agents/authority.pem");
 const SERVER: &str = include_str!("../../tests/tls/agents/server.pem");
 const CLIENT: &str = include_str!("../../tests/tls/agents/client.pem");
 
-/// Files by their names. What is in none of them is a file that does not exist.
+/// The test files by name. Any other name does not exist.
 fn read(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     let name = path.to_str().unwrap();
     let text = match name {
@@ -38,7 +38,7 @@ fn settings(rpc: TlsFiles) -> TlsSettings {
     TlsSettings { https: rpc.clone(), rpc, server_name: "server.dc1.consul".to_owned(), ..TlsSettings::default() }
 }
 
-/// An agent that verifies all there is, with the certificate in the file `identity`.
+/// An agent with all verification enabled, and the certificate in the file `identity`.
 fn strict(identity: &str) -> TlsSettings {
     let mut settings = settings(files("ca", Some((identity, identity))));
     (settings.rpc.verify_incoming, settings.verify_outgoing, settings.verify_server_hostname) = (true, true, true);
@@ -49,8 +49,7 @@ fn tls(settings: &TlsSettings) -> AgentTls {
     AgentTls::new(TlsSetup::load::<Tokio>(settings, false, &read as &ReadFiles).unwrap())
 }
 
-/// Has `caller` call `server`, and send a word if both agree: whom the server takes it for, or why there is no
-/// connection.
+/// Connects `caller` to `server` and sends a message. Returns the role that the server grants, or the error.
 fn call(caller: &TlsSettings, server: &TlsSettings) -> Result<(PeerAdmission, bool), String> {
     Tokio::block_on(async {
         let (near, far) = tokio::io::duplex(64 << 10);
@@ -59,7 +58,7 @@ fn call(caller: &TlsSettings, server: &TlsSettings) -> Result<(PeerAdmission, bo
             let mut stream = caller.call(near, "10.0.0.1".parse().unwrap(), "dc1").await?;
             stream.write_all(b"a word").await.map_err(|e| e.to_string())?;
             stream.flush().await.map_err(|e| e.to_string())?;
-            // In TLS 1.3 a client learns only now that its certificate is refused.
+            // In TLS 1.3 a client learns only now that its certificate was rejected.
             let mut answer = [0; 2];
             stream.read_exact(&mut answer).await.map_err(|e| e.to_string())?;
             Ok::<_, String>(matches!(stream, MaybeTls::Tls(_)))

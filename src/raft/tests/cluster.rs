@@ -1,4 +1,4 @@
-//! Servers, the network between them, and the waits a test needs.
+//! A test cluster: servers, their network, and conditions to wait for.
 
 use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Nothing in these tests takes as long unless it is broken.
+/// A timeout that only a broken test reaches.
 pub(super) const SOON: Duration = Duration::from_secs(20);
 
 /// The address of server `n`.
@@ -24,12 +24,12 @@ pub(super) fn addr(n: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 8000 + n as u16))
 }
 
-/// Server `n` as the membership knows it.
+/// Server `n`'s entry in the Raft configuration.
 pub(super) fn server(n: u64) -> Server {
     Server { name: NodeName::parse(&format!("server-{n}")).unwrap(), addr: addr(n) }
 }
 
-/// Timing that a loaded machine keeps.
+/// Timeouts that hold on a loaded host.
 pub(super) fn tuning() -> RaftTuning {
     RaftTuning { multiplier: 10, snapshot_threshold: 8192, snapshot_interval: Duration::from_secs(3600), trailing_logs: 10 }
 }
@@ -39,18 +39,18 @@ struct Wires {
     servers: BTreeMap<SocketAddr, Raft<Tokio>>,
     cut: BTreeSet<(SocketAddr, SocketAddr)>,
     calls: Vec<(SocketAddr, SocketAddr, Method)>,
-    /// Calls of this method that still go through before the rest of them are lost.
+    /// How many more RPCs of each method are delivered before the rest are dropped.
     allowance: BTreeMap<Method, usize>,
-    /// Servers whose messages of more than a packet are lost.
+    /// Servers whose messages larger than a packet are dropped.
     black_holes: BTreeSet<SocketAddr>,
 }
 
-/// The network. Cut links lose calls at once, as an unreachable address does.
+/// An in-memory network. RPCs over a cut link fail at once, as to an unreachable address.
 #[derive(Clone, Default)]
 pub(super) struct Network(Arc<Mutex<Wires>>);
 
 impl Network {
-    /// The way of server `n` into it.
+    /// Server `n`'s transport.
     pub(super) fn wire(&self, n: u64) -> Wire {
         Wire { from: addr(n), network: self.clone() }
     }
@@ -59,19 +59,19 @@ impl Network {
         self.0.lock().unwrap()
     }
 
-    /// Cuts server `n` off from all others, both ways.
+    /// Partitions server `n` from all others, in both directions.
     pub(super) fn isolate(&self, n: u64) {
         for other in (1..10).filter(|other| *other != n) {
             self.wires().cut.extend([(addr(n), addr(other)), (addr(other), addr(n))]);
         }
     }
 
-    /// Loses all that server `n` sends and that is larger than a packet.
+    /// Drops every message from server `n` that is larger than a packet.
     pub(super) fn lose_large_messages(&self, n: u64) {
         self.wires().black_holes.insert(addr(n));
     }
 
-    /// Repairs everything.
+    /// Removes all faults.
     pub(super) fn heal(&self) {
         let mut wires = self.wires();
         wires.cut.clear();
@@ -79,7 +79,7 @@ impl Network {
         wires.black_holes.clear();
     }
 
-    /// Lets `calls` more calls of `method` through, then loses them.
+    /// Delivers `calls` more RPCs of `method`, then drops them.
     pub(super) fn allow(&self, method: Method, calls: usize) {
         self.wires().allowance.insert(method, calls);
     }
@@ -90,7 +90,6 @@ impl Network {
     }
 }
 
-/// One server's way into the network.
 #[derive(Clone)]
 pub(super) struct Wire {
     from: SocketAddr,
@@ -117,7 +116,7 @@ impl PeerCalls for Wire {
             wires.servers.get(&to).cloned()
         };
         let target = target.ok_or_else(|| PeerError::Unreachable("nobody there".to_owned()))?;
-        // In a task, as behind a socket: a caller that does not poll its call must not hold the callee's locks.
+        // Spawned, as behind a socket: a caller that stops polling must not hold the callee's locks.
         let handling = Tokio::spawn(async move { timeout::<Tokio, _>(time_limit, target.handle_rpc(method, body)).await });
         match handling.await.expect("no handler panics") {
             Ok(Ok(reply)) if !self.network.wires().cut.contains(&(to, self.from)) => Ok(reply),
@@ -146,7 +145,6 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// No server yet.
     pub(super) fn empty(tuning: RaftTuning) -> Cluster {
         Cluster { network: Network::default(), nodes: BTreeMap::new(), tuning }
     }
@@ -156,7 +154,7 @@ impl Cluster {
         Cluster::tuned(count, tuning()).await
     }
 
-    /// The same with other bounds.
+    /// The same with other settings.
     pub(super) async fn tuned(count: u64, tuning: RaftTuning) -> Cluster {
         let mut cluster = Cluster::empty(tuning);
         let servers: BTreeMap<NodeId, Server> = (1..=count).map(|n| (NodeId::from(n), server(n))).collect();
@@ -164,7 +162,7 @@ impl Cluster {
             cluster.start(n).await;
         }
         for node in cluster.nodes.values() {
-            // The first one may have asked the others for their votes already.
+            // The first server may already have requested the others' votes.
             let formed = node.raft.bootstrap(servers.clone()).await;
             assert!(matches!(formed, Ok(()) | Err(crate::raft::BootstrapError::AlreadyMember)), "{formed:?}");
         }
@@ -218,12 +216,12 @@ impl Cluster {
         &self.nodes[&n].raft
     }
 
-    /// The number of the leader, once one takes writes and answers a linearizable read.
+    /// The leader's number, once it accepts writes and serves a linearizable read.
     pub(super) async fn leader(&self) -> u64 {
         self.leader_among(self.nodes.keys().copied().collect()).await
     }
 
-    /// The leader, if it must be one of these.
+    /// The same, for a leader among these servers.
     pub(super) async fn leader_among(&self, some: Vec<u64>) -> u64 {
         let search = async {
             loop {
@@ -241,11 +239,11 @@ impl Cluster {
     async fn a_change_of_leadership(&self, some: &[u64]) {
         let mut watches: Vec<_> = some.iter().map(|n| self.raft(*n).watch_leadership()).collect();
         let changes = watches.iter_mut().map(|watch| Box::pin(watch.changed()));
-        // A leader that has not proved itself yet changes nothing that could be watched.
+        // Polled, because confirming leadership changes nothing that could be watched.
         let _ = timeout::<Tokio, _>(Duration::from_millis(50), futures_util::future::select_all(changes)).await;
     }
 
-    /// Some server that does not lead.
+    /// Any follower.
     pub(super) async fn follower(&self) -> u64 {
         let leader = self.leader().await;
         *self.nodes.keys().find(|n| **n != leader).unwrap()

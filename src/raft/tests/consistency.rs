@@ -1,4 +1,4 @@
-//! What proposals and reads promise.
+//! The guarantees of proposals and reads.
 
 use super::cluster::{Cluster, SOON, put, tuning, value, write};
 use crate::model::simulation::switches;
@@ -118,7 +118,7 @@ fn a_leader_cut_off_answers_no_read_and_takes_no_proposal_once_its_lease_is_over
         let others = cluster.nodes.keys().copied().filter(|n| *n != old).collect();
         let new = cluster.leader_among(others).await;
         write(cluster.raft(new), "a", "new").await.unwrap();
-        // The others have elected, so the lease is over.
+        // The others have elected a leader, so the lease has expired.
         let refused = cluster.raft(old).read_view(Consistency::Default).await.unwrap_err();
         assert_eq!(refused, ReadError::Unsettled);
         assert_eq!(refused.retry(), Retry::Soon);

@@ -1,4 +1,4 @@
-//! Elections, the vote fence, and leadership that is handed over.
+//! Elections, the vote fence and leadership transfer.
 
 use super::cluster::{Cluster, SOON, tuning, value, write};
 use crate::model::NodeId;
@@ -27,7 +27,7 @@ fn a_restarted_server_votes_for_nobody_while_it_may_have_promised() {
             let refused = raft.handle_rpc(method, wire::request(raft.id(), &ask(99, 1))).await.unwrap_err();
             assert!(refused.contains("just started"), "{refused}");
         }
-        // A leader that hands over has released its voters.
+        // A leader that transfers leadership has released its voters.
         let mut handed = ask(99, 1);
         handed.leadership_transfer = true;
         assert!(raft.handle_rpc(method::VOTE, wire::request(raft.id(), &handed)).await.is_ok());
@@ -128,7 +128,7 @@ fn an_offer_that_comes_to_nothing_ends_and_the_cluster_goes_on() {
         let cluster = Cluster::of(3).await;
         let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
-        // The offer is lost and so is everything else to and from the heir; the third server hears nothing of it
+        // The transfer request and all other traffic of the successor are dropped. The third server learns nothing
         // either.
         cluster.network.allow(method::TRANSFER, 0);
         cluster.network.isolate(successor);
@@ -191,7 +191,7 @@ fn a_call_meant_for_another_server_is_refused() {
     });
 }
 
-/// A leader with a proof that default reads would use for a long time.
+/// A leader with a cached proof that default reads would reuse for a long time.
 async fn leader_with_recent_proof(cluster: &Cluster) -> &Raft<Tokio> {
     switches(|run| run.rare.insert("reused-proof"));
     let raft = cluster.raft(cluster.leader().await);

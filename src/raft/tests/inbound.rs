@@ -1,4 +1,4 @@
-//! What other servers may send, and what comes of it.
+//! How a server handles valid and invalid RPCs.
 
 use super::cluster::{Cluster, SOON, tuning, write};
 use crate::model::NodeId;
@@ -53,7 +53,7 @@ fn a_stopped_server_answers_every_call_with_a_text() {
             refusal(raft, method::APPEND, &append(None, &[])).await,
             refusal(raft, method::VOTE, &ask).await,
             refusal(raft, method::PRE_VOTE, &ask).await,
-            // Of an old leader, and of a new one.
+            // From an old leader, and from a new one.
             refusal(raft, method::SNAPSHOT, &part(elected(0, 2), None)).await,
             refusal(raft, method::SNAPSHOT, &part(elected(99, 2), Some(id(99, 1000)))).await,
             refusal(raft, method::TRANSFER, &transfer).await,
@@ -118,7 +118,7 @@ fn nobody_makes_this_server_lead_by_claiming_that_it_was_elected() {
         }
         let ask = VoteRequest::<Types<Tokio>> { leadership_transfer: true, ..VoteRequest::new(elected(99, 1), None) };
         for method in [method::VOTE, method::PRE_VOTE] {
-            // Past the fence or not, it is no question.
+            // The request is invalid, with or without the vote fence.
             let text = refusal(raft, method, &ask).await;
             assert!(text.contains("claims to have been won"), "{text}");
         }

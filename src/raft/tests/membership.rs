@@ -1,4 +1,4 @@
-//! Servers that come, vote and go.
+//! Membership changes.
 
 use super::cluster::{Cluster, SOON, server, tuning, value, write};
 use crate::model::{NodeId, Suffrage};
@@ -48,7 +48,7 @@ fn a_leader_who_was_alone_sends_heartbeats_as_soon_as_there_is_somebody_to_hear_
         cluster.start(2).await;
         cluster.raft(1).add_server(NodeId::from(2), server(2)).await.unwrap();
         cluster.settle().await;
-        // Nothing is written any more: what is appended now says that the leader is there.
+        // Nothing is written any more, so further appends are heartbeats.
         let before = cluster.network.count(method::APPEND);
         let heard = async {
             while cluster.network.count(method::APPEND) < before + 5 {
@@ -86,7 +86,7 @@ fn a_voter_that_is_removed_counts_no_more() {
     });
 }
 
-/// Takes the first step of a change to `next` voters, and not the second, as a leader does that dies between them.
+/// Enters the joint configuration for `next` and stops there, like a leader that dies between the two steps.
 async fn begin_change(raft: &Raft<Tokio>, next: BTreeSet<NodeId>) {
     let before = raft.configuration();
     let servers: BTreeMap<NodeId, Server> = before.servers.into_iter().map(|(id, known)| (id, known.server)).collect();
@@ -134,8 +134,8 @@ fn a_change_goes_on_when_its_caller_gives_up() {
         let cluster = Cluster::of(3).await;
         let (leader, gone) = (cluster.leader().await, cluster.follower().await);
         let raft = cluster.raft(leader);
-        // One poll starts the change. It runs on other threads over wires that take no time, so on a busy machine it
-        // can be over before that poll returns. A change that needed its caller could not be.
+        // One poll starts the change. It runs on other threads over an instant network, so on a busy host it can finish
+        // before that poll returns, which a change that needed its caller could not.
         if let Poll::Ready(removed) = poll!(pin!(raft.remove_server(NodeId::from(gone)))) {
             removed.unwrap();
         }

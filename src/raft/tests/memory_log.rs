@@ -1,4 +1,4 @@
-//! A log that outlives its server but not the test. Everything counts as durable at once.
+//! An in-memory log that survives its server's restart. Every write is durable at once.
 
 use crate::raft::types::{LogEntry, LogId, Types, Vote};
 use crate::runtime::tokio::Tokio;
@@ -12,13 +12,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 type C = Types<Tokio>;
 
-/// What is on the imagined disk.
 #[derive(Default)]
 pub(in crate::raft) struct Content {
     pub(in crate::raft) vote: Option<Vote<Tokio>>,
     pub(in crate::raft) entries: BTreeMap<u64, LogEntry<Tokio>>,
     pub(in crate::raft) purged: Option<LogId<Tokio>>,
-    /// The next append fails like this.
+    /// The error for the next append.
     pub(in crate::raft) fault: Option<io::ErrorKind>,
 }
 

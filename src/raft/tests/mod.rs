@@ -1,5 +1,5 @@
-//! Whole servers in one process: real openraft, real snapshot files, real time; a log in memory and a network that a
-//! test can cut.
+//! Whole servers in one process: real openraft, snapshot files and time, with an in-memory log and a network that tests
+//! can partition.
 
 mod cluster;
 mod consistency;

@@ -22,7 +22,7 @@ impl Handler for Serving {
     }
 }
 
-/// A server that finds another where `moved` says, else where the configuration does.
+/// Starts a server that looks peers up in `moved` before the Raft configuration.
 async fn start(
     n: u64,
     listener: <Tokio as Runtime>::TcpListener,
@@ -85,7 +85,7 @@ fn servers_on_sockets_elect_agree_and_remember() {
             timeout::<Tokio, _>(SOON, raft.applied(last)).await.unwrap().unwrap();
             assert_eq!(value(raft, "k99").as_deref(), Some("v"));
         }
-        // Only now: who has not heard of the last commit needs the others to learn of it.
+        // Only now, because a server that has not seen the last commit needs the others to learn of it.
         for raft in &rafts {
             raft.shutdown().await;
         }

@@ -1,4 +1,4 @@
-//! Snapshots: made, sent, resumed, read back, set aside.
+//! Snapshots: building, sending, resuming, restoring and quarantining.
 
 use super::cluster::{Cluster, SOON, server, tuning, value, write};
 use crate::config::RaftTuning;
@@ -8,12 +8,12 @@ use crate::runtime::tokio::Tokio;
 use crate::runtime::{Disk, Runtime, timeout};
 use openraft::rt::watch::WatchReceiver as _;
 
-/// Keeps nothing behind a snapshot.
+/// Keeps no trailing log after a snapshot.
 fn short_log() -> RaftTuning {
     RaftTuning { trailing_logs: 0, ..tuning() }
 }
 
-/// Makes a snapshot of everything up to now and waits until the log before it is gone.
+/// Takes a snapshot and waits until the log is purged.
 async fn compact(raft: &Raft<Tokio>) -> Index {
     let index = raft.view().index;
     raft.compact().await;
@@ -23,7 +23,7 @@ async fn compact(raft: &Raft<Tokio>) -> Index {
     index
 }
 
-/// Writes values that no compression would shorten.
+/// Writes incompressible values.
 async fn fill(raft: &Raft<Tokio>, keys: u64, bytes: usize) {
     for n in 0..keys {
         write(raft, &format!("k{n}"), &"x".repeat(bytes)).await.unwrap();
@@ -53,7 +53,7 @@ fn a_new_server_gets_the_snapshot_and_goes_on_where_it_stopped() {
         fill(cluster.raft(1), 16, 100_000).await;
         let compacted = compact(cluster.raft(1)).await;
         cluster.start(2).await;
-        // The question and two parts of seven get through.
+        // The offset request and two of seven chunks are delivered.
         cluster.network.allow(method::SNAPSHOT, 3);
         cluster.raft(1).add_server(NodeId::from(2), server(2)).await.unwrap();
         let have = async {
@@ -86,7 +86,7 @@ fn a_server_that_lags_behind_the_log_catches_up_and_votes_on() {
         cluster.settle().await;
         assert_eq!(value(cluster.raft(late), "after").as_deref(), Some("1"));
         assert_eq!(cluster.raft(late).view().state, cluster.raft(leader).view().state);
-        // The snapshot that arrived is the one it starts from.
+        // It restarts from the snapshot that it received.
         cluster.restart(late).await;
         assert!(cluster.raft(late).view().index >= 50);
         assert!(cluster.network.count(method::SNAPSHOT) > 0);

@@ -1,4 +1,4 @@
-//! What happens when the disk gives back something else, or nothing.
+//! Corrupt and missing storage.
 
 use super::cluster::{Cluster, SOON, tuning, value, write};
 use super::folder::TestDirectory;
@@ -113,8 +113,8 @@ fn a_log_that_the_snapshot_replaced_is_dropped_when_a_power_loss_brought_it_back
         for old in [last - 1, last, last + 30] {
             let (folder, log) = cluster.stop(1).await;
             {
-                // Never committed, of a leader that is long gone. The last one is of a later term than what follows it:
-                // a log that ends before the snapshot.
+                // Uncommitted entries of a deposed leader. The last has a later term than what follows it, so the log
+                // ends before the snapshot.
                 let mut content = log.content();
                 let entry =
                     |index| LogEntry::<Tokio> { log_id: LogId::<Tokio>::new_term_index(1, index), payload: Payload::<Tokio>::Blank };

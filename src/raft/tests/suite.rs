@@ -1,4 +1,4 @@
-//! openraft's own suite for storage, on our state machine and any log.
+//! openraft's storage test suite, on our state machine and any log.
 
 use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
@@ -16,7 +16,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 
-/// The suite makes its servers out of numbers.
+/// The suite creates node IDs from numbers.
 impl From<u64> for NodeId {
     fn from(number: u64) -> NodeId {
         NodeId::from_u128(number.into())
@@ -29,8 +29,8 @@ impl Default for Server {
     }
 }
 
-/// Builds stores for the suite. Two that live at the same time share the folder of the snapshots: the suite hands one's
-/// file to the other.
+/// Builds stores for the suite. Concurrent ones share the snapshot directory, because the suite passes one's file to
+/// the other.
 pub(in crate::raft) struct Stores<F> {
     log: F,
     folder: Mutex<Weak<TestDirectory>>,
@@ -73,7 +73,7 @@ fn openrafts_storage_suite_passes_on_the_state_machine() {
 
 #[test]
 fn openrafts_storage_suite_passes_on_the_write_ahead_log() {
-    // Two logs that live at the same time do not share a folder, as snapshots do.
+    // Unlike snapshots, concurrent logs do not share a directory.
     let opened = std::sync::atomic::AtomicU64::new(0);
     let log = |folder: Arc<TestDirectory>| {
         let n = opened.fetch_add(1, std::sync::atomic::Ordering::Relaxed);

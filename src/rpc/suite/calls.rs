@@ -1,4 +1,4 @@
-//! Laws of calls between peers that are well.
+//! RPCs between healthy peers.
 
 use super::{ECHO, GATED, LONG, REFUSE, SWELL, Server, pool, soon, spawn_call};
 use crate::rpc::{CallError, Cause, RpcLimits};
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use std::net::IpAddr;
 
-/// Callers that come together share one dial and one connection, and each gets its own reply.
+/// Concurrent callers share one dial and one connection, and each gets its own reply.
 pub async fn many_calls_share_one_connection<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());
@@ -22,14 +22,14 @@ pub async fn many_calls_share_one_connection<R: Runtime>(host: IpAddr) {
     assert_eq!(pool.tally().connected, 1);
 }
 
-/// A handler's refusal is told from every failure of the connection.
+/// A handler's error is distinct from every connection failure.
 pub async fn refusals_reach_the_caller_as_text<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let reply = pool::<R>(RpcLimits::default()).call(server.addr, REFUSE, Bytes::from_static(b"not now"), LONG).await;
     assert_eq!(reply, Err(CallError::Refused("not now".to_owned())));
 }
 
-/// Requests and replies have a bound each, with an answer on either side of it.
+/// Requests and replies each have a size limit, tested on both sides of it.
 pub async fn a_reply_beyond_the_limit_is_refused_in_its_stead<R: Runtime>(host: IpAddr) {
     let limits = RpcLimits { frame: 2048, reply: 4096, ..RpcLimits::default() };
     let server = Server::<R>::start(host, limits.clone()).await;
@@ -41,13 +41,13 @@ pub async fn a_reply_beyond_the_limit_is_refused_in_its_stead<R: Runtime>(host: 
     assert_eq!(call(SWELL, 4).await, Ok(Bytes::from(vec![0; 4096])));
 }
 
-/// A server handles no more of one connection than it said; the rest waits unread and is answered in its turn.
+/// A server handles a limited number of requests per connection. The rest stay unread until there is capacity.
 pub async fn handlers_in_flight_are_bounded<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits { in_flight: 3, ..RpcLimits::default() }).await;
     let pool = pool::<R>(RpcLimits::default());
     let calls: Vec<_> = (0..20).map(|_| spawn_call(&pool, server.addr, GATED, b"x", LONG)).collect();
     soon::<R, _>("three begun", server.handler.until(|c| c.running == 3)).await;
-    // A cancel cannot be read either, so what follows has overtaken nothing.
+    // A cancel cannot be read either, so nothing below has overtaken it.
     server.handler.open_gate();
     for call in calls {
         assert_eq!(soon::<R, _>("a reply", call).await.expect("it did not panic"), Ok(Bytes::from_static(b"x")));
@@ -56,8 +56,8 @@ pub async fn handlers_in_flight_are_bounded<R: Runtime>(host: IpAddr) {
     assert_eq!(server.handler.counts().begun, 20);
 }
 
-/// Requests that may wait for minutes are bounded apart: they do not stop the reading of others, and one too many is
-/// turned away.
+/// Blocking queries have their own limit. They do not stop other requests from being read, and one too many is
+/// rejected.
 pub async fn a_wait_does_not_hold_back_other_calls<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits { in_flight: 1, waiting: 2, ..RpcLimits::default() }).await;
     let pool = pool::<R>(RpcLimits::default());
@@ -72,7 +72,7 @@ pub async fn a_wait_does_not_hold_back_other_calls<R: Runtime>(host: IpAddr) {
     }
 }
 
-/// At the bound of calls under way the next one fails at once and safely.
+/// At the limit on calls in flight, the next fails at once as not sent.
 pub async fn what_cannot_be_queued_was_not_sent<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits { calls: 1, ..RpcLimits::default() });
@@ -84,7 +84,7 @@ pub async fn what_cannot_be_queued_was_not_sent<R: Runtime>(host: IpAddr) {
     assert!(pool.call(server.addr, ECHO, Bytes::new(), LONG).await.is_ok());
 }
 
-/// Dropping a call's future stops its handler, and the connection goes on.
+/// Dropping a call's future aborts its handler, and the connection stays open.
 pub async fn work_nobody_waits_for_is_dropped<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());

@@ -1,4 +1,4 @@
-//! Laws of calls to peers that die, fall silent or come back.
+//! RPCs to peers that crash, hang or restart.
 
 use super::{ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, counted, hello, pool, soon, spawn_call};
 use crate::rpc::{CallError, Cause, RpcLimits};
@@ -7,14 +7,13 @@ use bytes::Bytes;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Where nobody listens nothing is sent.
 pub async fn a_refused_dial_was_not_sent<R: Runtime>(host: IpAddr) {
     let nobody = SocketAddr::new(host, 1);
     let reply = soon::<R, _>("an answer", pool::<R>(RpcLimits::default()).call(nobody, ECHO, Bytes::new(), LONG)).await;
     assert!(matches!(reply, Err(CallError::NotSent(Cause::Dial(_)))), "{reply:?}");
 }
 
-/// A peer that dies while it handles a call may or may not have done it.
+/// If a peer dies while it handles a call, the outcome is unknown.
 pub async fn a_dead_peer_leaves_the_outcome_unknown<R: Runtime>(host: IpAddr) {
     let mut server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());
@@ -26,7 +25,7 @@ pub async fn a_dead_peer_leaves_the_outcome_unknown<R: Runtime>(host: IpAddr) {
     assert_eq!(counted::<R>(|| pool.tally().lost).await, 1);
 }
 
-/// Accepts one connection, says hello and never anything else.
+/// Accepts one connection, sends its hello, and then nothing.
 async fn mute<R: Runtime>(listener: R::TcpListener) {
     let (stream, _) = listener.accept().await.expect("somebody connects");
     let mut wire = FrameStream::new(stream, 1 << 20);
@@ -41,7 +40,7 @@ async fn start_mute<R: Runtime>(host: IpAddr) -> (SocketAddr, R::JoinHandle<()>)
     (addr, R::spawn(mute::<R>(listener)))
 }
 
-/// A peer that owes a reply and says nothing at all is given up long before the caller's patience ends.
+/// A silent peer that owes a reply is dropped long before the call's timeout.
 pub async fn a_silent_peer_is_dropped<R: Runtime>(host: IpAddr) {
     let (addr, ended) = start_mute::<R>(host).await;
     let pool = pool::<R>(RpcLimits { silence: Duration::from_millis(100), ..RpcLimits::default() });
@@ -50,7 +49,7 @@ pub async fn a_silent_peer_is_dropped<R: Runtime>(host: IpAddr) {
     soon::<R, _>("the connection's end", ended).await.expect("it did not panic");
 }
 
-/// Callers with little patience, one after the other, do not keep a dead connection alive.
+/// A series of calls with short timeouts does not keep a dead connection alive.
 pub async fn calls_given_up_do_not_hide_silence<R: Runtime>(host: IpAddr) {
     let (addr, ended) = start_mute::<R>(host).await;
     let pool = pool::<R>(RpcLimits { silence: Duration::from_millis(200), ..RpcLimits::default() });
@@ -67,21 +66,21 @@ pub async fn calls_given_up_do_not_hide_silence<R: Runtime>(host: IpAddr) {
     }
 }
 
-/// A peer that is long about a call says that it is there.
+/// A peer that is slow to answer sends keepalives.
 pub async fn a_busy_peer_is_not_a_silent_one<R: Runtime>(host: IpAddr) {
     let limits = RpcLimits { silence: Duration::from_millis(300), ..RpcLimits::default() };
     let server = Server::<R>::start(host, limits.clone()).await;
     let pool = pool::<R>(limits);
     let call = spawn_call(&pool, server.addr, GATED, b"late", LONG);
     soon::<R, _>("the call begun", server.handler.until(|c| c.running == 1)).await;
-    // The law is about time passing, so time must pass.
+    // This test is about elapsed time, so it must sleep.
     sleep::<R>(Duration::from_millis(900)).await;
     server.handler.open_gate();
     assert_eq!(soon::<R, _>("a reply", call).await.expect("it did not panic"), Ok(Bytes::from_static(b"late")));
     assert_eq!(pool.tally().connected, 1);
 }
 
-/// A listener that accepts and says nothing: the caller's patience and the dial's own end it, and nothing was sent.
+/// With a listener that accepts but never answers, the call or dial timeout fails the call as not sent.
 pub async fn a_hello_that_does_not_come_is_not_waited_for<R: Runtime>(host: IpAddr) {
     let listener = R::tcp_listen(SocketAddr::new(host, 0)).await.expect("the host is ours");
     let addr = listener.local_addr().expect("it listens");
@@ -93,14 +92,14 @@ pub async fn a_hello_that_does_not_come_is_not_waited_for<R: Runtime>(host: IpAd
     assert_eq!(counted::<R>(|| pool.tally().refused).await, 1);
 }
 
-/// After a peer's restart the next call opens a connection of its own accord.
+/// After a peer restarts, the next call reconnects.
 pub async fn a_restarted_peer_is_reached_again<R: Runtime>(host: IpAddr) {
     let mut server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());
     assert!(pool.call(server.addr, ECHO, Bytes::new(), LONG).await.is_ok());
     server.stop().await;
     let again = Server::<R>::start_at(server.addr, RpcLimits::default()).await;
-    // The end of the old connection may be met by one call.
+    // One call may still hit the old connection.
     let replies = async {
         while let Err(error) = pool.call(again.addr, ECHO, Bytes::new(), LONG).await {
             assert!(matches!(error, CallError::Unknown(_) | CallError::NotSent(_)), "{error:?}");
@@ -110,7 +109,7 @@ pub async fn a_restarted_peer_is_reached_again<R: Runtime>(host: IpAddr) {
     assert_eq!(again.counters.tally().connected, 1);
 }
 
-/// Connections do not outlive the last clone of their pool, nor does the work they asked for.
+/// Dropping the last clone of a pool closes its connections and aborts their handlers.
 pub async fn a_dropped_pool_ends_its_connections<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());

@@ -1,4 +1,4 @@
-//! Laws of connections with strangers, the broken and the malicious.
+//! Connections from foreign, broken and malicious peers.
 
 use super::{ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, counted, hello, met, pool, read_to_end, soon};
 use crate::rpc::{CallError, Cause, RpcLimits, RpcPool};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// An agent of another datacenter hears why it is not wanted, and its call was not sent.
+/// An agent of another datacenter is told why it is rejected, and its call is not sent.
 pub async fn another_datacenter_is_refused<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let stranger = RpcPool::<R>::new(hello("dc2", "stranger"), RpcLimits::default(), Arc::default());
@@ -20,7 +20,7 @@ pub async fn another_datacenter_is_refused<R: Runtime>(host: IpAddr) {
     assert_eq!(server.handler.counts().begun, 0);
 }
 
-/// Bytes of another protocol are counted and end their connection; others do not notice.
+/// Bytes of another protocol are counted and close only their own connection.
 pub async fn garbage_closes_its_connection_and_no_other<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());
@@ -35,7 +35,7 @@ pub async fn garbage_closes_its_connection_and_no_other<R: Runtime>(host: IpAddr
     assert_eq!(server.counters.tally().connected, 1);
 }
 
-/// A frame that claims more than the limit ends its connection before its bytes come.
+/// A frame header that exceeds the limit closes the connection before the body arrives.
 pub async fn a_giant_frame_closes_its_connection<R: Runtime>(host: IpAddr) {
     let limits = RpcLimits { frame: 1000, ..RpcLimits::default() };
     let server = Server::<R>::start(host, limits).await;
@@ -49,7 +49,7 @@ pub async fn a_giant_frame_closes_its_connection<R: Runtime>(host: IpAddr) {
     assert_eq!(server.handler.counts().begun, 1);
 }
 
-/// Two calls under one id cannot be told apart, so the second ends the connection.
+/// Two calls with one ID are ambiguous, so the second closes the connection.
 pub async fn a_request_id_in_use_closes_its_connection<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let mut wire = met::<R>(server.addr).await;
@@ -61,7 +61,7 @@ pub async fn a_request_id_in_use_closes_its_connection<R: Runtime>(host: IpAddr)
     soon::<R, _>("the handler's end", server.handler.until(|c| c.running == 0)).await;
 }
 
-/// A connection without a hello is closed when the time for it is over.
+/// A connection without a hello is closed at the handshake timeout.
 pub async fn a_connection_that_says_nothing_is_closed<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits { handshake: Duration::from_millis(50), ..RpcLimits::default() }).await;
     let stream = R::tcp_connect(server.addr).await.expect("it listens");
@@ -69,7 +69,7 @@ pub async fn a_connection_that_says_nothing_is_closed<R: Runtime>(host: IpAddr) 
     assert_eq!(counted::<R>(|| server.counters.tally().refused).await, 1);
 }
 
-/// One address has so many connections and no more, until one of them ends.
+/// The connections per address are limited.
 pub async fn connections_of_an_address_are_bounded<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits { connections_per_address: 2, ..RpcLimits::default() }).await;
     let first = met::<R>(server.addr).await;
@@ -86,7 +86,7 @@ pub async fn connections_of_an_address_are_bounded<R: Runtime>(host: IpAddr) {
     soon::<R, _>("a place", until_there_is_room).await;
 }
 
-/// A request's own patience ends it on the server even if its caller never says that it gave up.
+/// The server aborts a request at its timeout even if the caller never cancels it.
 pub async fn expired_work_is_dropped_without_being_told<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(
         host,

@@ -1,7 +1,6 @@
-//! The laws of calls between agents, for either side of the Runtime: each is a function that panics if the law is
-//! broken.
+//! The contract of RPC as tests for any runtime. Each *law* is a function that panics if it is broken.
 //!
-//! A law takes the address of a host to listen on, opens what it needs there and waits only for what must come.
+//! A law takes a host address to listen on, and waits only for events that must happen.
 
 mod calls;
 mod faults;
@@ -40,7 +39,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Far longer than anything here takes, on a busy machine too.
+/// Far longer than anything here takes, even on a busy host.
 const LONG: Duration = Duration::from_secs(9);
 
 /// Every law, one after the other.
@@ -84,7 +83,7 @@ const GATED: Method = Method(3);
 /// Replies with as many zeros as the body has bytes, times 1024.
 const SWELL: Method = Method(4);
 
-/// A handler whose every step a law can watch.
+/// A handler whose every step a test can observe.
 #[derive(Clone, Default)]
 struct Watched(Arc<Seen>);
 
@@ -168,7 +167,6 @@ impl Handler for Watched {
     }
 }
 
-/// A served handler.
 struct Server<R: Runtime> {
     addr: SocketAddr,
     handler: Watched,
@@ -205,7 +203,7 @@ fn pool<R: Runtime>(limits: RpcLimits) -> RpcPool<R> {
     RpcPool::new(hello("dc1", "caller"), limits, Arc::default())
 }
 
-/// A call in a task of its own, under way from now on.
+/// Starts a call in its own task.
 fn spawn_call<R: Runtime>(
     pool: &RpcPool<R>,
     to: SocketAddr,
@@ -217,7 +215,7 @@ fn spawn_call<R: Runtime>(
     R::spawn(async move { pool.call(to, method, Bytes::from_static(body), time_limit).await })
 }
 
-/// A raw connection that has said its hello and heard the other's.
+/// A raw connection that has completed the hello.
 async fn met<R: Runtime>(to: SocketAddr) -> FrameStream<R::TcpStream> {
     let mut wire = FrameStream::new(R::tcp_connect(to).await.expect("it listens"), 8 << 20);
     wire.send(&Frame::plain(FrameKind::Hello, 0, hello("dc1", "raw").encode())).await.expect("it listens");
@@ -225,12 +223,12 @@ async fn met<R: Runtime>(to: SocketAddr) -> FrameStream<R::TcpStream> {
     wire
 }
 
-/// Reads to the connection's end, whatever comes before it.
+/// Reads and discards until EOF.
 async fn read_to_end<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(mut wire: FrameStream<S>) {
     while wire.receive().await.is_ok() {}
 }
 
-/// A counter's value once it is not 0. Another task counts, which may do so after the peer has seen what it counts.
+/// Waits until a counter is nonzero. Another task may increment it after the peer has seen the event.
 async fn counted<R: Runtime>(counter: impl Fn() -> u64) -> u64 {
     let rises = async {
         while counter() == 0 {
@@ -241,7 +239,7 @@ async fn counted<R: Runtime>(counter: impl Fn() -> u64) -> u64 {
     counter()
 }
 
-/// What must come within [`LONG`].
+/// Awaits `future`, and panics after [`LONG`].
 async fn soon<R: Runtime, T>(what: &str, future: impl Future<Output = T>) -> T {
     match timeout::<R, _>(LONG, future).await {
         Ok(value) => value,

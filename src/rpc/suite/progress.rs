@@ -1,4 +1,4 @@
-//! Laws of peers that are slow, cut off from their leader, or stopping.
+//! Peers that are slow, leaderless or shutting down.
 
 use super::{ECHO, Frame, FrameKind, FrameStream, GATED, LONG, SWELL, Server, hello, met, pool, soon, spawn_call};
 use crate::rpc::{CallError, CallTimeout, Cause, RpcLimits, ServerStatus};
@@ -23,7 +23,7 @@ pub async fn a_small_call_passes_large_ones<R: Runtime>(host: IpAddr) {
     assert_eq!(pool.call(server.addr, SWELL, vec![0; 5_000].into(), LONG).await.map(|body| body.len()), Ok(5_000 << 10));
 }
 
-/// A server says that it is alive while a request is still arriving, which is all that an older caller goes by.
+/// A server sends keepalives while a request is still arriving, which is all that an older client relies on.
 pub async fn a_request_on_its_way_is_answered_with_signs_of_life<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits { silence: Duration::from_millis(60), ..RpcLimits::default() }).await;
     let mut stream = R::tcp_connect(server.addr).await.expect("it listens");
@@ -36,7 +36,7 @@ pub async fn a_request_on_its_way_is_answered_with_signs_of_life<R: Runtime>(hos
     }
 }
 
-/// A peer that says that it is handling a call is waited for beyond the call's timeout, unless that is fixed.
+/// While a peer sends keepalives, a call waits beyond its timeout, unless that is fixed.
 pub async fn a_living_peer_gets_overtime<R: Runtime>(host: IpAddr) {
     let limits = RpcLimits { silence: Duration::from_secs(3), unresponsive: Duration::from_millis(30), ..RpcLimits::default() };
     let server = Server::<R>::start(host, limits).await;
@@ -50,7 +50,7 @@ pub async fn a_living_peer_gets_overtime<R: Runtime>(host: IpAddr) {
     assert_eq!(soon::<R, _>("a reply", async { tokio::join!(biased; patient, fixed_then_open).0 }).await, Ok(Bytes::new()));
 }
 
-/// A short silence ends the calls that can go elsewhere and takes no new ones. The others get their replies.
+/// A short silence fails the calls that can be retried elsewhere, and refuses new ones. The others get their replies.
 pub async fn a_short_silence_fails_only_calls_that_can_go_elsewhere<R: Runtime>(host: IpAddr) {
     let listener = R::tcp_listen(SocketAddr::new(host, 0)).await.expect("the host is ours");
     let addr = listener.local_addr().expect("it listens");
@@ -71,7 +71,7 @@ pub async fn a_short_silence_fails_only_calls_that_can_go_elsewhere<R: Runtime>(
     assert!(!pool.is_unresponsive(addr));
 }
 
-/// Callers hear when a server loses its leader, and when it has one again.
+/// Clients learn when a server loses and regains its leader.
 pub async fn a_server_tells_when_it_is_cut_off<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());
@@ -84,7 +84,7 @@ pub async fn a_server_tells_when_it_is_cut_off<R: Runtime>(host: IpAddr) {
     }
 }
 
-/// At a graceful shutdown only the calls that were begun have an unknown outcome.
+/// At a graceful shutdown only the calls that had started have an unknown outcome.
 pub async fn a_stopping_server_tells_which_calls_it_began<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits { in_flight: 1, ..RpcLimits::default() }).await;
     let pool = pool::<R>(RpcLimits::default());

@@ -17,12 +17,12 @@ fn shell(line: &str, timeout: Duration) -> ProgramSpec {
     }
 }
 
-/// A file of the test's own, in which its processes write their numbers.
+/// A file into which the test's processes write their PIDs.
 fn numbers(test: &str) -> PathBuf {
     std::env::temp_dir().join(format!("muster-command-{test}-{}", std::process::id()))
 }
 
-/// What the kernel says of a process: `None` once nothing is left of it, not even a zombie.
+/// A process's state in the kernel: `None` once it is gone, not even a zombie.
 fn state_of(pid: &str) -> Option<char> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit(')').next()?.trim().chars().next()
@@ -55,7 +55,7 @@ async fn gone(file: &PathBuf) {
     std::fs::remove_file(file).expect("removes");
 }
 
-/// A shell and a child of it, started with `how`, that both write their numbers to `file` and would live for a minute.
+/// A shell and its child, started with `how`, that both write their PIDs to `file` and would run for a minute.
 fn family(how: &str, file: &std::path::Path) -> String {
     format!("{how} sleep 60 & echo $$ $! > {0}.new; mv {0}.new {0}; wait", file.display())
 }
