@@ -121,8 +121,8 @@ impl Bench {
 
     fn compose(&self, request: &DnsRequest<'_>, plan: &QuestionPlan, rows: &Rows, composer: &mut Composer, draws: &mut ChaCha8Rng) {
         let found = LookupResult::Rows { rows, order: InstanceOrder::Shuffled, age: Duration::ZERO };
-        let inquiry = QuestionContext { settings: &self.settings, request, plan, found };
-        composer.choose(&inquiry, draws);
-        black_box(composer.compose(&inquiry, &[], Timestamp::default()));
+        let lookup = QuestionContext { settings: &self.settings, request, plan, found };
+        composer.choose(&lookup, draws);
+        black_box(composer.compose(&lookup, &[], Timestamp::default()));
     }
 }

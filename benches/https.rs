@@ -23,34 +23,34 @@ const READ: &str = "GET /v1/kv/key HTTP/1.1\r\nHost: muster\r\n\r\n";
 const WRITE: &str = "PUT /v1/kv/key HTTP/1.1\r\nHost: muster\r\nContent-Length: 100\r\n\r\n";
 
 fn main() {
-    let folder = std::env::temp_dir().join(format!("muster-https-{}", std::process::id()));
-    std::fs::create_dir(&folder).expect("a folder");
-    let agent = Agent::start(&folder);
+    let dir = std::env::temp_dir().join(format!("muster-https-{}", std::process::id()));
+    std::fs::create_dir(&dir).expect("a folder");
+    let agent = Agent::start(&dir);
     let mut client = CpuSet::new();
     client.set(1);
     sched_setaffinity(None, &client).expect("two cores");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(measure(&folder));
+    runtime.block_on(measure(&dir));
     drop(agent);
-    std::fs::remove_dir_all(&folder).expect("removed");
+    std::fs::remove_dir_all(&dir).expect("removed");
 }
 
 /// A server with certificates of `muster tls`, which ends with this value.
 struct Agent(Child);
 
 impl Agent {
-    fn start(folder: &Path) -> Agent {
+    fn start(dir: &Path) -> Agent {
         let muster = env!("CARGO_BIN_EXE_muster");
         for words in [["ca", "create", ""], ["cert", "create", "-server"]] {
             let made = Command::new(muster)
                 .arg("tls")
                 .args(words.iter().filter(|word| !word.is_empty()))
-                .current_dir(folder)
+                .current_dir(dir)
                 .stdout(Stdio::null())
                 .status();
             assert!(made.expect("runs").success());
         }
-        let file = |name: &str| folder.join(name).display().to_string();
+        let file = |name: &str| dir.join(name).display().to_string();
         let settings = format!(
             "ca_file = {:?}\ncert_file = {:?}\nkey_file = {:?}\nports {{ https = 8501 }}",
             file("consul-agent-ca.pem"),
@@ -72,12 +72,12 @@ impl Drop for Agent {
     }
 }
 
-async fn measure(folder: &Path) {
+async fn measure(dir: &Path) {
     let write = format!("{WRITE}{}", "x".repeat(100));
     while !written(&write).await {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let tls = connector(folder);
+    let tls = connector(dir);
     for (name, request) in [("reads", READ), ("writes", &write)] {
         let (mut plain, mut encrypted) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
@@ -95,11 +95,11 @@ async fn written(write: &str) -> bool {
     exchange(&mut stream, write, &mut vec![0; 4096]).await.starts_with(b"HTTP/1.1 200")
 }
 
-fn connector(folder: &Path) -> TlsConnector {
-    let mut authorities = RootCertStore::empty();
-    let authority = CertificateDer::from_pem_file(folder.join("consul-agent-ca.pem")).expect("a certificate");
-    authorities.add(authority).expect("an authority");
-    TlsConnector::from(Arc::new(rustls::ClientConfig::builder().with_root_certificates(authorities).with_no_client_auth()))
+fn connector(dir: &Path) -> TlsConnector {
+    let mut cas = RootCertStore::empty();
+    let authority = CertificateDer::from_pem_file(dir.join("consul-agent-ca.pem")).expect("a certificate");
+    cas.add(authority).expect("an authority");
+    TlsConnector::from(Arc::new(rustls::ClientConfig::builder().with_root_certificates(cas).with_no_client_auth()))
 }
 
 /// Requests a second over all connections, counted once all are open.

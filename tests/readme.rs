@@ -114,15 +114,15 @@ fn the_first_commands_are_smoked() {
 /// Each block of HCL is taken by an agent, alone but for the two settings that every agent needs.
 #[test]
 fn every_configuration_shown_is_valid() {
-    let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("readme-configurations");
-    std::fs::create_dir_all(&folder).expect("a folder for the test");
+    let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("readme-configurations");
+    std::fs::create_dir_all(&dir).expect("a folder for the test");
     let needed = "data_dir = \"/var/lib/muster\"\nbind_addr = \"127.0.0.1\"\n";
-    std::fs::write(folder.join("needed.hcl"), needed).expect("written");
+    std::fs::write(dir.join("needed.hcl"), needed).expect("written");
     let mut tried = 0;
     for (path, document) in documents() {
         for block in blocks(&document, "hcl") {
-            std::fs::write(folder.join("shown.hcl"), block).expect("written");
-            let output = Command::new(env!("CARGO_BIN_EXE_muster")).arg("validate").arg(&folder).output().expect("the binary runs");
+            std::fs::write(dir.join("shown.hcl"), block).expect("written");
+            let output = Command::new(env!("CARGO_BIN_EXE_muster")).arg("validate").arg(&dir).output().expect("the binary runs");
             assert!(output.status.success(), "{path}: {}\n{block}", String::from_utf8_lossy(&output.stderr));
             tried += 1;
         }
@@ -140,11 +140,11 @@ fn anchor(heading: &str) -> String {
 fn every_link_leads_somewhere() {
     let mut followed = 0;
     for (path, document) in documents() {
-        let folder = Path::new(&path).parent().expect("a document lies in a folder").to_owned();
+        let dir = Path::new(&path).parent().expect("a document lies in a folder").to_owned();
         let links = document.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for link in links.filter(|link| !link.starts_with("http")) {
             let (file, place) = link.split_once('#').unwrap_or((link, ""));
-            let target = if file.is_empty() { root().join(&path) } else { root().join(&folder).join(file) };
+            let target = if file.is_empty() { root().join(&path) } else { root().join(&dir).join(file) };
             let there = std::fs::read_to_string(&target).unwrap_or_else(|e| panic!("{path} links to {link}: {e}"));
             let found =
                 place.is_empty() || there.lines().any(|line| line.starts_with('#') && anchor(line.trim_start_matches('#')) == place);
@@ -161,7 +161,7 @@ fn every_file_named_is_there() {
     let mut named = 0;
     for (path, document) in documents() {
         let quoted = document.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
-        for file in quoted.filter(|word| FOLDERS.iter().any(|folder| word.starts_with(folder)) && !word.contains("NAME")) {
+        for file in quoted.filter(|word| FOLDERS.iter().any(|dir| word.starts_with(dir)) && !word.contains("NAME")) {
             // A script may be named with its arguments.
             let file = file.split(' ').next().unwrap_or_default();
             assert!(root().join(file).exists(), "{path} names {file}, which is not there");

@@ -89,7 +89,7 @@ impl Gossip {
     pub(super) fn contest(&mut self, now: Instant, id: SlotId, alive: Alive) {
         let holder = self.table[id].profile.addr;
         let key = (alive.profile.name.clone(), alive.profile.addr);
-        let pause = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
+        let backoff = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
         let table = &self.table;
         self.claimants.forget(now, |name| table.find(name).map(|id| table[id].profile.addr));
         if self.claimants.0.len() >= MAX_CLAIMANTS && !self.claimants.0.contains_key(&key) {
@@ -101,7 +101,7 @@ impl Gossip {
             (claimant.holder, claimant.holder_status, claimant.asked) = (holder, HolderStatus::Unknown, None);
         }
         (claimant.alive, claimant.heard) = (alive, now);
-        let next = claimant.asked.map_or(now, |at| (at + pause).max(now));
+        let next = claimant.asked.map_or(now, |at| (at + backoff).max(now));
         claimant.due = Some(claimant.due.map_or(next, |due| due.min(next)));
     }
 
@@ -122,11 +122,11 @@ impl Gossip {
     fn check_claim(&mut self, now: Instant, key: &(NodeName, SocketAddr)) {
         let Some(claimant) = self.claimants.0.get_mut(key) else { return };
         let alive = claimant.alive.clone();
-        let pause = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
+        let backoff = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
         let holder = self.table.find(&key.0);
         let dead = holder.is_none_or(|id| self.table[id].life == Liveness::Dead);
         // While the holder is alive, it is enough to recheck on the claimant's next message or the holder's death.
-        claimant.due = dead.then_some(now + pause);
+        claimant.due = dead.then_some(now + backoff);
         let Some(id) = holder.filter(|id| !self.may_take_over(now, *id, &alive)) else { return self.call_back(now, &alive) };
         let profile = self.table[id].profile.clone();
         if let Some(claimant) = self.claimants.0.get_mut(key) {

@@ -274,12 +274,12 @@ impl Gossip {
 
     fn suspect(&mut self, now: Instant, id: SlotId, incarnation: u64, by: &NodeName) {
         let slot = &self.table[id];
-        let mut news = Confirmation::Fresh;
+        let mut update = Confirmation::Fresh;
         let suspicion = match &slot.suspicion {
             // Each distinct accuser shortens the timeout (Lifeguard section IV-B).
             Some(running) if incarnation == slot.incarnation => {
                 let mut running = running.clone();
-                news = running.confirm(now, by);
+                update = running.confirm(now, by);
                 running
             }
             Some(_) | None => {
@@ -287,7 +287,7 @@ impl Gossip {
                 Box::new(self.new_suspicion(now, by))
             }
         };
-        if news == Confirmation::Known {
+        if update == Confirmation::Known {
             return;
         }
         self.unfile(id);

@@ -232,13 +232,13 @@ impl Gossip {
             return;
         }
         let Some(waiting) = self.asked.waiting.get_mut(&question) else { return };
-        let news = if word.is_last() {
+        let update = if word.is_last() {
             waiting.silent.remove(&by);
             waiting.finished.insert(by.clone())
         } else {
             !waiting.finished.contains(&by) && waiting.heard.insert(by.clone())
         };
-        if news {
+        if update {
             let ticket = waiting.ticket;
             self.output(GossipOutput::Said { ticket, by, word });
         }

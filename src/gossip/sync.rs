@@ -166,8 +166,8 @@ impl Gossip {
         self.compared = self.table.lasting();
         if self.timers.compare.is_none() && !self.table.live().is_empty() {
             let share = if self.table.own().profile.is_of_wan() { WAN_COMPARE_AFTER } else { COMPARE_AFTER };
-            let pause = self.setup.tuning.push_pull_interval.mul_f64(self.rng.random_range(share));
-            self.timers.compare = Some(now + pause);
+            let backoff = self.setup.tuning.push_pull_interval.mul_f64(self.rng.random_range(share));
+            self.timers.compare = Some(now + backoff);
         }
     }
 

@@ -273,9 +273,9 @@ mod tests {
     #[test]
     fn a_pause_of_a_microsecond_takes_no_timers_millisecond() {
         Tokio::block_on(async {
-            let mut pause = std::pin::pin!(RaftRuntime::<Tokio>::sleep(Duration::from_micros(1)));
-            assert!(futures_util::poll!(&mut pause).is_pending(), "others run once");
-            assert!(futures_util::poll!(&mut pause).is_ready());
+            let mut backoff = std::pin::pin!(RaftRuntime::<Tokio>::sleep(Duration::from_micros(1)));
+            assert!(futures_util::poll!(&mut backoff).is_pending(), "others run once");
+            assert!(futures_util::poll!(&mut backoff).is_ready());
         });
     }
 }

@@ -211,10 +211,10 @@ pub async fn sockets_that_share_an_address_hear_every_sender_between_them<R: Run
         }));
     }
     for round in 0..8 {
-        let asker = R::udp_bind(place.any_port()).await.expect("binds");
-        asker.send_to(&[round], at).await.expect("sent");
+        let caller = R::udp_bind(place.any_port()).await.expect("binds");
+        caller.send_to(&[round], at).await.expect("sent");
         let mut buf = [0; 8];
-        let heard = timeout::<R, _>(Duration::from_secs(10), asker.recv_from(&mut buf)).await.expect("an answer").expect("received");
+        let heard = timeout::<R, _>(Duration::from_secs(10), caller.recv_from(&mut buf)).await.expect("an answer").expect("received");
         assert_eq!((heard, buf[0]), ((1, at), round));
     }
 }

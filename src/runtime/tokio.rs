@@ -197,11 +197,12 @@ impl Runtime for Tokio {
     }
 
     fn disk(root: &Path) -> io::Result<TokioDisk> {
-        let missing: Vec<&Path> = root.ancestors().take_while(|folder| !folder.as_os_str().is_empty() && !folder.exists()).collect();
+        let missing: Vec<&Path> =
+            root.ancestors().take_while(|directory| !directory.as_os_str().is_empty() && !directory.exists()).collect();
         std::fs::create_dir_all(root)?;
         // Files synced in a directory are lost if its own entry is not durable, so that is synced first.
-        for folder in missing {
-            let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        for directory in missing {
+            let parent = directory.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
             File::open(parent)?.sync_all()?;
         }
         Ok(TokioDisk { root: root.into(), lock: Arc::default() })
@@ -385,13 +386,13 @@ mod tests {
 
     #[test]
     fn a_folder_is_unlocked_although_a_child_still_has_its_descriptor() {
-        let folder = std::env::temp_dir().join(format!("muster-folder-lock-{}", std::process::id()));
-        let holder = Tokio::disk(&folder).unwrap();
+        let directory = std::env::temp_dir().join(format!("muster-folder-lock-{}", std::process::id()));
+        let holder = Tokio::disk(&directory).unwrap();
         holder.lock().unwrap();
         let _inherited = holder.lock.lock().unwrap().as_ref().unwrap().0.try_clone().unwrap();
         drop(holder);
-        let locked = Tokio::disk(&folder).unwrap().lock();
-        std::fs::remove_dir_all(&folder).unwrap();
+        let locked = Tokio::disk(&directory).unwrap().lock();
+        std::fs::remove_dir_all(&directory).unwrap();
         locked.unwrap();
     }
 }

@@ -55,12 +55,12 @@ pub(super) struct OwnRefusal {
 pub(super) fn own_refusal(
     path: &Path,
     chain: &[CertificateDer<'_>],
-    (authorities, trusted): (&Authorities, &[CertificateDer<'_>]),
+    (cas, trusted): (&Authorities, &[CertificateDer<'_>]),
     roles: &[TlsRole],
     now: UnixTime,
 ) -> Option<OwnRefusal> {
     let (leaf, between) = chain.split_first()?;
-    let error = roles.iter().find_map(|role| authorities.vouch(leaf, between, *role, now).err())?;
+    let error = roles.iter().find_map(|role| cas.vouch(leaf, between, *role, now).err())?;
     let short_key = between.iter().chain(trusted).find_map(|one| certificate::short_rsa_key(one));
     let remedy = match (&error, short_key) {
         (CertificateError::BadSignature, Some(bits)) => {

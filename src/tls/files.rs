@@ -73,8 +73,8 @@ pub(super) fn authorities(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let Some(path) = files.trusted_path() else { return Ok(Vec::new()) };
-    if let (Some(file), Some(folder)) = (&files.ca_file, &files.ca_path) {
-        warnings.push(format!("ca_path {} is not trusted, because ca_file {} is set", folder.display(), file.display()));
+    if let (Some(file), Some(dir)) = (&files.ca_file, &files.ca_path) {
+        warnings.push(format!("ca_path {} is not trusted, because ca_file {} is set", dir.display(), file.display()));
     }
     let refused = |why: String| TlsFileError::Authority { path: path.to_owned(), why };
     let (mut found, mut why_none) = (Vec::new(), NO_PEM);

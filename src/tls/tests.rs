@@ -148,9 +148,9 @@ fn a_file_that_cannot_be_used_is_named_with_its_rule_and_without_its_content() {
 fn files_are_taken_as_people_save_them() {
     let setup = TlsSetup::load::<Tokio>(&settings(files("ca", Some(("windows", "windows")))), true, &read).unwrap();
     assert!(setup.rpc.is_some() && setup.warnings.is_empty(), "{:?}", setup.warnings);
-    let mut folder = settings(TlsFiles { ca_path: Some("folder".into()), ..files("", Some(("server", "server"))) });
-    folder.verify_outgoing = true;
-    let setup = TlsSetup::load::<Tokio>(&folder, true, &read).unwrap();
+    let mut dir = settings(TlsFiles { ca_path: Some("folder".into()), ..files("", Some(("server", "server"))) });
+    dir.verify_outgoing = true;
+    let setup = TlsSetup::load::<Tokio>(&dir, true, &read).unwrap();
     assert!(setup.calls.is_some());
     assert_eq!(setup.warnings, ["ca_path: folder/README: there is no certificate in it; it is left out"]);
 }

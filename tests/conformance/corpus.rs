@@ -92,8 +92,8 @@ pub fn merged(under: &Map<String, Value>, over: &Map<String, Value>) -> Map<Stri
 }
 
 /// All cases of a folder, by file name and in the order of the file.
-pub fn load(folder: &Path) -> Vec<Case> {
-    let entries = std::fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
+pub fn load(dir: &Path) -> Vec<Case> {
+    let entries = std::fs::read_dir(dir).unwrap_or_else(|e| panic!("{}: {e}", dir.display()));
     let mut files: Vec<_> =
         entries.map(|e| e.expect("a readable folder").path()).filter(|p| p.extension().is_some_and(|x| x == "json")).collect();
     files.sort();

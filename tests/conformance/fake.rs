@@ -30,8 +30,8 @@ struct Store {
 /// Runs until it is killed. `"fake"` in its configuration is `refuse` (ends at once), `mute` (never ready), `mortal`
 /// (ends when asked for `/die`) or nothing.
 pub fn main() -> ExitCode {
-    let folder = std::env::args().skip_while(|a| a != "-config-dir").nth(1).expect("-config-dir DIR");
-    let config = std::fs::read(PathBuf::from(folder).join("agent.json")).expect("agent.json");
+    let directory = std::env::args().skip_while(|a| a != "-config-dir").nth(1).expect("-config-dir DIR");
+    let config = std::fs::read(PathBuf::from(directory).join("agent.json")).expect("agent.json");
     let config: Value = serde_json::from_slice(&config).expect("agent.json is JSON");
     let manner = config["fake"].as_str().unwrap_or_default().to_owned();
     if manner == "refuse" {

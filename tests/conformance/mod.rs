@@ -54,9 +54,9 @@ pub fn main() -> ExitCode {
     }
     let mut arguments = Arguments::from_args();
     arguments.test_threads.get_or_insert(AGENTS_AT_A_TIME);
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/conformance");
-    let cases = corpus::load(&folder.join("cases"));
-    let expected = ExpectedFailures::read(&folder.join("expected-fail.txt"));
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/conformance");
+    let cases = corpus::load(&dir.join("cases"));
+    let expected = ExpectedFailures::read(&dir.join("expected-fail.txt"));
     let pool = Arc::new(Pool::new(binary()));
     let mut trials = selftest::trials();
     trials.push(list_trial(&expected, &cases));

@@ -52,8 +52,8 @@ fn node(id: u128) -> NodeSpec {
 }
 
 fn specs() -> impl Strategy<Value = ServiceSpec> {
-    let authorities = select(vec![TagAuthority::Agent, TagAuthority::Catalog]);
-    (select(vec!["a", "b", "c"]), 0..3i64, authorities).prop_map(|(id, port, tag_authority)| ServiceSpec {
+    let cas = select(vec![TagAuthority::Agent, TagAuthority::Catalog]);
+    (select(vec!["a", "b", "c"]), 0..3i64, cas).prop_map(|(id, port, tag_authority)| ServiceSpec {
         port,
         tag_authority,
         ..ServiceSpec::new(id, id)

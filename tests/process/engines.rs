@@ -267,8 +267,8 @@ fn answer_outside_names(wire: &str) {
         ready.send(()).expect("somebody waits");
         let mut buffer = [0; 512];
         // It ends with the test.
-        while let Ok((length, asker)) = socket.recv_from(&mut buffer) {
-            let _ = socket.send_to(&outside_answer(&buffer[..length]), asker);
+        while let Ok((length, caller)) = socket.recv_from(&mut buffer) {
+            let _ = socket.send_to(&outside_answer(&buffer[..length]), caller);
         }
     });
     is_ready.recv().expect("it is bound");

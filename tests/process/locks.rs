@@ -130,13 +130,13 @@ impl Worker {
         [pid(guard), pid(only_child(guard))]
     }
 
-    fn ended(mut self, patience: Duration) -> (ExitStatus, String) {
+    fn ended(mut self, timeout: Duration) -> (ExitStatus, String) {
         let mut status = None;
         let mut look = || {
             status = self.process.try_wait().expect("our own child");
             status.is_some()
         };
-        eventually("the holder ends", patience, &mut look, String::new);
+        eventually("the holder ends", timeout, &mut look, String::new);
         let mut said = String::new();
         std::io::Read::read_to_string(&mut self.process.stderr.take().expect("a pipe"), &mut said).expect("text");
         (status.expect("just seen"), said)

@@ -171,14 +171,14 @@ impl Agent {
     }
 
     /// Waits until the process has ended by itself: its exit code.
-    fn ended(&mut self, patience: Duration) -> Option<i32> {
+    fn ended(&mut self, timeout: Duration) -> Option<i32> {
         let start = Instant::now();
         let process = self.process.as_mut().expect("a started agent");
         loop {
             if let Some(status) = process.try_wait().expect("our own child") {
                 return status.code();
             }
-            assert!(start.elapsed() < patience, "still running after {patience:?}");
+            assert!(start.elapsed() < timeout, "still running after {timeout:?}");
             thread::sleep(Duration::from_millis(20));
         }
     }
@@ -187,9 +187,9 @@ impl Agent {
         self.process.as_mut().is_some_and(|process| process.try_wait().expect("our own child").is_none())
     }
 
-    fn call(&self, method: &str, path: &str, body: Option<&str>, patience: Duration) -> io::Result<Answer> {
+    fn call(&self, method: &str, path: &str, body: Option<&str>, timeout: Duration) -> io::Result<Answer> {
         let body = body.map(|text| text.as_bytes().to_vec());
-        let request = Request { method: method.to_owned(), body, ..Request::get(path, patience) };
+        let request = Request { method: method.to_owned(), body, ..Request::get(path, timeout) };
         http::call(&self.http, &request)
     }
 
@@ -245,8 +245,8 @@ impl Drop for Agent {
 
 /// Puts a value through the agent at `address`; whether it was acknowledged.
 fn put(address: &str, key: &str, value: &str) -> bool {
-    let patience = Duration::from_secs(12);
-    let put = Request { method: "PUT".to_owned(), body: Some(value.into()), ..Request::get(&format!("/v1/kv/{key}"), patience) };
+    let timeout = Duration::from_secs(12);
+    let put = Request { method: "PUT".to_owned(), body: Some(value.into()), ..Request::get(&format!("/v1/kv/{key}"), timeout) };
     http::call(address, &put).is_ok_and(|answer| answer.status == 200 && answer.body.starts_with(b"true"))
 }
 
@@ -259,10 +259,10 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Waits until something holds, and says how long it took. Panics with what `explain` says when it takes too long.
-fn eventually(what: &str, patience: Duration, mut holds: impl FnMut() -> bool, explain: impl Fn() -> String) -> Duration {
+fn eventually(what: &str, timeout: Duration, mut holds: impl FnMut() -> bool, explain: impl Fn() -> String) -> Duration {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < patience, "{what}: not within {patience:?}{}", explain());
+        assert!(start.elapsed() < timeout, "{what}: not within {timeout:?}{}", explain());
         thread::sleep(Duration::from_millis(20));
     }
     start.elapsed()

@@ -136,12 +136,12 @@ fn a_restore_on_another_cluster_tells_every_client_that_is_connected() {
         assert!(late < SOON, "{path}: {late:?}{}", cluster.said());
         let gone = matches!(path, "/v1/kv/app/young" | "/v1/kv/nobody/ever");
         assert_eq!(answer.status, if gone { 404 } else { 200 }, "{path}");
-        let news = match path {
+        let update = match path {
             "/v1/health/service/web" | "/v1/catalog/nodes" => "192.0.2.1",
             "/v1/session/list" | "/v1/kv/locks/of-ext" => &of_ext,
             _ => "",
         };
-        assert!(text(&answer.body).contains(news), "{path}: {}", text(&answer.body));
+        assert!(text(&answer.body).contains(update), "{path}: {}", text(&answer.body));
     }
     // The stream names the index to go on from, behind a new look at the keys.
     follower.ends();
@@ -185,12 +185,12 @@ fn catalog_is_of_this_cluster(cluster: &Cluster, of_agent: &str, of_ext: &str) {
 #[test]
 fn a_holder_whose_lock_a_restore_takes_away_is_told() {
     let (cluster, file, _) = restored_young_cluster();
-    let journal = cluster.site.folder.join("journal");
+    let log_stream = cluster.site.folder.join("journal");
     let line = "trap 'echo told >> $J; exit' TERM; echo works >> $J; while true; do sleep 0.02; done";
     let mut command = super::muster();
-    command.arg("lock").arg(format!("-http-addr={}", cluster.client.http)).args(["app/leader", line]).env("J", &journal);
+    command.arg("lock").arg(format!("-http-addr={}", cluster.client.http)).args(["app/leader", line]).env("J", &log_stream);
     let mut holder = command.stderr(std::process::Stdio::piped()).spawn().expect("the binary runs");
-    let lines = |line: &str| fs::read_to_string(&journal).unwrap_or_default().matches(line).count();
+    let lines = |line: &str| fs::read_to_string(&log_stream).unwrap_or_default().matches(line).count();
     eventually("it works", LONG, || lines("works") == 1, || cluster.said());
     assert_eq!(restore(&cluster.other, &file).0, Some(0), "{}", cluster.said());
     let mut status = None;

@@ -79,14 +79,14 @@ fn the_product_does_not_depend_on_the_simulator() {
 
 #[test]
 fn no_file_and_no_function_is_too_long() {
-    let folders = ["src", "sim", "tests", "benches", "fuzz"];
-    assert_none(folders.iter().flat_map(|f| source::below(f)).flat_map(|s| sizes::breaches(&s)).collect());
+    let dirs = ["src", "sim", "tests", "benches", "fuzz"];
+    assert_none(dirs.iter().flat_map(|f| source::below(f)).flat_map(|s| sizes::breaches(&s)).collect());
 }
 
 #[test]
 fn comments_end_at_column_120() {
-    let folders = ["src", "sim", "tests", "benches", "fuzz"];
-    assert_none(folders.iter().flat_map(|f| source::below(f)).flat_map(|s| comments::breaches(&s)).collect());
+    let dirs = ["src", "sim", "tests", "benches", "fuzz"];
+    assert_none(dirs.iter().flat_map(|f| source::below(f)).flat_map(|s| comments::breaches(&s)).collect());
 }
 
 #[test]

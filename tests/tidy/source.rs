@@ -41,10 +41,10 @@ fn module_of(path: &str) -> Vec<String> {
 }
 
 /// Every Rust source below a folder of the repository; none if there is no such folder.
-pub fn below(folder: &str) -> Vec<Source> {
+pub fn below(dir: &str) -> Vec<Source> {
     let root = root();
     let mut files = Vec::new();
-    collect(&root.join(folder), &mut files);
+    collect(&root.join(dir), &mut files);
     files.sort();
     let relative = |file: &PathBuf| file.strip_prefix(&root).expect("below the root").to_string_lossy().replace('\\', "/");
     files.iter().map(|file| Source::parse(&relative(file), &fs::read_to_string(file).expect("a readable source"))).collect()
@@ -60,8 +60,8 @@ fn root() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from)
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
+fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
+    let Ok(entries) = fs::read_dir(dir) else { return };
     for path in entries.map(|e| e.expect("a readable folder").path()) {
         if path.is_dir() && path.file_name().is_some_and(|name| name != "target") {
             collect(&path, files);

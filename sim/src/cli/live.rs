@@ -44,8 +44,8 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(check.ending())
 }
 
-fn tell(news: StatusLine<'_>) {
-    match news {
+fn tell(update: StatusLine<'_>) {
+    match update {
         StatusLine::Progress(line) => terminal::progress(&[line.to_owned()]),
         StatusLine::Remark(line) => terminal::complain(line),
     }

@@ -58,7 +58,7 @@ impl Agent for RealAgent {
         let (records, dying, reloading) = (world::with(|w| w.seen.clone()), member.clone(), member.clone());
         let observer = ServerObserver::take(host, &records);
         let hook = observer.clone();
-        let surroundings = AgentHooks {
+        let env = AgentHooks {
             on_fatal: Arc::new(move |why| fatal(&dying, why)),
             host: Arc::new(unknown_host),
             process: muster::agent::ResourceUsage::default,
@@ -70,7 +70,7 @@ impl Agent for RealAgent {
             log: LogStream::new(),
             observer: Some(Arc::new(move |id| Arc::new(hook.clone().of_server(id)) as Arc<dyn Observer>)),
         };
-        let agent = muster::agent::start::<Sim>(configure(&member)?, surroundings).await?;
+        let agent = muster::agent::start::<Sim>(configure(&member)?, env).await?;
         if let Some(raft) = agent.raft() {
             drop(Sim::spawn(observer.follow(raft.clone())));
         }

@@ -102,13 +102,13 @@ impl VoterTest {
         VoterTest { cluster: Cluster::start(&plan), recorder: HistoryRecorder::new(), cases: 0, written: 0, violations: Vec::new() }
     }
 
-    async fn until(&self, pause: Duration, condition: impl Fn(&VoterTest) -> bool) -> bool {
+    async fn until(&self, backoff: Duration, condition: impl Fn(&VoterTest) -> bool) -> bool {
         let end = now() + TIMEOUT.as_nanos() as u64;
         while !condition(self) {
             if now() > end {
                 return false;
             }
-            KernelWait::after(pause).await;
+            KernelWait::after(backoff).await;
         }
         true
     }

@@ -118,17 +118,17 @@ fn warn_of_expiry<R: Runtime>(tls: &AgentTls) {
 
 /// Reads the file at `path`, or all files below that directory in name order. Symlinks to directories are not followed.
 pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
-    let (mut folders, mut files): (Vec<_>, Vec<_>) = [path.to_owned()].into_iter().partition(|path| path.is_dir());
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder)? {
+    let (mut dirs, mut files): (Vec<_>, Vec<_>) = [path.to_owned()].into_iter().partition(|path| path.is_dir());
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
-                folders.push(entry.path());
+                dirs.push(entry.path());
             } else if entry.path().is_file() {
                 files.push(entry.path());
             }
         }
-        if files.len() + folders.len() > MAX_FILES {
+        if files.len() + dirs.len() > MAX_FILES {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("it has more than {MAX_FILES} files and directories")));
         }
     }

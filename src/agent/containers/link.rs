@@ -50,7 +50,7 @@ impl<R: Runtime> DockerLink<R> {
         loop {
             match &mut self.state {
                 LinkState::Open(open, since) => match open.1.next().await {
-                    Ok(news) => return RegistrarInput::Changed(news.container),
+                    Ok(update) => return RegistrarInput::Changed(update.container),
                     Err(error) => {
                         tracing::warn!(%error, "lost the connection to Docker; container services stay registered until it is back");
                         if R::now().since(*since) >= MAX_BACKOFF {

@@ -85,7 +85,7 @@ impl<S: ServiceRegistry> ContainerRegistrar<S> {
                     }
                     Some(found.input)
                 }
-                news = link.next() => Some(news),
+                update = link.next() => Some(update),
                 () = until::<R>(registrar.poll_timeout().map(|deadline| deadline.at)) => None,
             };
             under_way.looks -= usize::from(matches!(input, Some(RegistrarInput::Inspected { .. })));

@@ -97,8 +97,8 @@ mod tests {
 
     #[test]
     fn what_was_noted_is_found_and_time_does_not_run_back() {
-        let folder = TempDirectory::new("clocks");
-        let disk = Tokio::disk(&folder.0).unwrap();
+        let dir = TempDirectory::new("clocks");
+        let disk = Tokio::disk(&dir.0).unwrap();
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         assert_eq!(file.clocks(), Clocks::default());
         for (noted, found) in [((3, 1), (3, 1)), ((7, 0), (7, 1)), ((5, 9), (7, 9)), ((7, 9), (7, 9)), ((8, 9), (8, 9))] {
@@ -111,8 +111,8 @@ mod tests {
 
     #[test]
     fn a_place_that_is_torn_leaves_the_one_before_and_is_the_next_to_be_written() {
-        let folder = TempDirectory::new("clocks-torn");
-        let disk = Tokio::disk(&folder.0).unwrap();
+        let dir = TempDirectory::new("clocks-torn");
+        let disk = Tokio::disk(&dir.0).unwrap();
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         (1..=4).for_each(|at| file.note(clocks(at, 0)).unwrap());
         // The fourth write is in the second slot.

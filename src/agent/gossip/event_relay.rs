@@ -62,8 +62,8 @@ mod tests {
 
     #[test]
     fn what_is_told_was_noted_before() {
-        let folder = TempDirectory::new("relay_events");
-        let disk = Tokio::disk(&folder.0).unwrap();
+        let dir = TempDirectory::new("relay_events");
+        let disk = Tokio::disk(&dir.0).unwrap();
         Tokio::block_on(async {
             let noted = || ClockFile::open(&disk, "clocks").unwrap();
             let ((gossip, waiting), (teller, mut agent)) = (mpsc::channel(8), mpsc::channel(1));

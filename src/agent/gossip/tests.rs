@@ -200,9 +200,9 @@ fn a_leaving_member_is_left_not_failed_and_new_tags_reach_everybody() {
 
 #[test]
 fn a_restarted_agent_finds_its_pool_by_what_it_remembers() {
-    let folder = TempDirectory::new("rejoin");
+    let dir = TempDirectory::new("rejoin");
     Tokio::block_on(async {
-        let remembering = || PoolSetup { memory: Some((Tokio::disk(&folder.0).unwrap(), "serf/local.snapshot".to_owned())), ..setup("b") };
+        let remembering = || PoolSetup { memory: Some((Tokio::disk(&dir.0).unwrap(), "serf/local.snapshot".to_owned())), ..setup("b") };
         let a = pool("a").await;
         let b = start(remembering()).await.unwrap();
         b.join(&[a.local_addr()]).await.unwrap();
@@ -266,11 +266,11 @@ async fn told(public: &mut mpsc::Receiver<PublicPool>) -> (u64, u128) {
 
 #[test]
 fn a_restarted_agent_is_told_what_it_missed_and_nothing_again() {
-    let folder = TempDirectory::new("homecoming");
+    let dir = TempDirectory::new("homecoming");
     Tokio::block_on(async {
         let listening = || {
             let (agent, public) = mpsc::channel(1);
-            let memory = Some((Tokio::disk(&folder.0).unwrap(), "serf/local.snapshot".to_owned()));
+            let memory = Some((Tokio::disk(&dir.0).unwrap(), "serf/local.snapshot".to_owned()));
             (PoolSetup { memory, public: Some(agent), ..setup("b") }, public)
         };
         let a = pool("a").await;

@@ -88,8 +88,8 @@ impl Write for LogLineWriter<'_> {
         let _ = io::stderr().write_all(line);
         for output in &self.0.further {
             let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
-            let Some(news) = output.take(line, self.1, Tokio::now()) else { continue };
-            let warning = self.0.warning(&news);
+            let Some(update) = output.take(line, self.1, Tokio::now()) else { continue };
+            let warning = self.0.warning(&update);
             say(&warning);
             if output.missed == 0 {
                 // Report the gap in the output that has it. If that fails, so will the next line.

@@ -103,11 +103,11 @@ impl ProxiedConnection<'_> {
                 if left.is_zero() {
                     return Err(last_failure.unwrap_or_else(|| why_none(list.as_deref(), &proxy.settings)));
                 }
-                let pause = if self.tried.is_empty() { left } else { left.min(AGAIN) };
+                let backoff = if self.tried.is_empty() { left } else { left.min(AGAIN) };
                 tokio::select! {
                     biased;
                     () = poll_fn(|cx| self.request.poll_reset(cx, self.client.stream.bytes())) => return Ok(()),
-                    _ = timeout::<R, _>(pause, lists.changed()) => self.tried.clear(),
+                    _ = timeout::<R, _>(backoff, lists.changed()) => self.tried.clear(),
                 }
             }
         }

@@ -304,7 +304,7 @@ mod tests {
 
     fn admit(connections: &Connections, last: u8) -> Option<AdmittedConnection> {
         match connections.admit(client(last), Instant::ZERO) {
-            Admission::Admitted(guest) => Some(guest),
+            Admission::Admitted(connection) => Some(connection),
             Admission::TooMany => None,
             Admission::Full => panic!("there is room"),
         }
@@ -327,7 +327,7 @@ mod tests {
         slow.activity.enter(ConnectionPhase::Arriving, Instant::ZERO);
         waiting.activity.enter(ConnectionPhase::Answering, Instant::ZERO);
         parked.activity.enter(ConnectionPhase::Parked, Instant::ZERO);
-        let orders = || [&idle, &slow, &waiting, &parked].map(|guest| guest.activity.order());
+        let orders = || [&idle, &slow, &waiting, &parked].map(|connection| connection.activity.order());
         connections.sweep(Instant::ZERO + ARRIVAL_LIMIT);
         assert_eq!(orders(), [ConnectionSignal::Serve; 4]);
         connections.sweep(Instant::ZERO + ARRIVAL_LIMIT + SECOND);
@@ -339,9 +339,9 @@ mod tests {
     #[test]
     fn nobody_is_admitted_once_draining_has_begun() {
         let connections = connections(9);
-        let guest = admit(&connections, 1).unwrap();
+        let connection = admit(&connections, 1).unwrap();
         connections.order_all(ConnectionSignal::Finish);
-        assert_eq!(guest.activity.order(), ConnectionSignal::Finish);
+        assert_eq!(connection.activity.order(), ConnectionSignal::Finish);
         assert!(matches!(connections.admit(client(2), Instant::ZERO), Admission::Full));
     }
 }

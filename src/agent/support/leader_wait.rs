@@ -38,9 +38,9 @@ impl LeaderWait {
         }
     }
 
-    /// Backs off with jitter, or until `news` reports a leadership change. Returns whether there is time for another
+    /// Backs off with jitter, or until `update` reports a leadership change. Returns whether there is time for another
     /// attempt.
-    pub async fn pause<R: Runtime>(&mut self, news: impl Future<Output = ()>) -> bool {
+    pub async fn pause<R: Runtime>(&mut self, update: impl Future<Output = ()>) -> bool {
         let left = self.left::<R>();
         if left.is_zero() {
             return false;
@@ -51,7 +51,7 @@ impl LeaderWait {
         self.pause = (self.pause * 2).min(MAX_BACKOFF);
         tokio::select! {
             biased;
-            () = news => {}
+            () = update => {}
             () = sleep::<R>(pause) => {}
         }
         true

@@ -125,8 +125,8 @@ fn a_member_restarted_without_memory_is_alive_to_all_again() {
     let mut net = Net::formed(5);
     // It refuted a few times and was then declared dead.
     for n in 1..=4 {
-        let news = vec![alive(5, 7), claim(ClaimKind::Failed, 5, 7, n)];
-        tell(net.machines.get_mut(&n).unwrap(), start(), n, news);
+        let update = vec![alive(5, 7), claim(ClaimKind::Failed, 5, 7, n)];
+        tell(net.machines.get_mut(&n).unwrap(), start(), n, update);
     }
     net.machines.insert(5, Gossip::new(start(), setup(5)));
     net.input(5, GossipInput::Join { ticket: 1, addrs: vec![addr(1)] });

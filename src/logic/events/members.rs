@@ -19,11 +19,11 @@ impl KnownMembers {
     /// Applies the full member list, sorted by name, and returns the transitions.
     pub fn catch_up(&mut self, members: &[Member]) -> Vec<(MemberTransition, Member)> {
         let gone = self.0.extract_if(.., |name, _| members.binary_search_by(|member| member.name().cmp(name)).is_err());
-        let mut news: Vec<_> = gone.filter_map(|(_, member)| vanished(member)).collect();
-        news.extend(members.iter().filter_map(|member| self.see(member.clone())));
+        let mut update: Vec<_> = gone.filter_map(|(_, member)| vanished(member)).collect();
+        update.extend(members.iter().filter_map(|member| self.see(member.clone())));
         // Transitions of one kind are batched into one handler invocation.
-        news.sort_by_key(|(kind, _)| *kind);
-        news
+        update.sort_by_key(|(kind, _)| *kind);
+        update
     }
 
     fn see(&mut self, new: Member) -> Option<(MemberTransition, Member)> {
@@ -72,7 +72,7 @@ mod tests {
     fn each_difference_is_told_once() {
         let mut known = KnownMembers::default();
         let mut told = |members: &[Member]| known.catch_up(members).iter().map(|(kind, _)| kind.as_str()).collect::<String>();
-        for (status, role, news) in [
+        for (status, role, update) in [
             (Failed, "a", ""),
             (Alive, "a", "member-join"),
             (Alive, "b", "member-update"),
@@ -81,7 +81,7 @@ mod tests {
             (Left, "b", "member-leave"),
             (Alive, "c", "member-join"),
         ] {
-            assert_eq!([told(&[member(status, role)]), told(&[member(status, role)])], [news, ""]);
+            assert_eq!([told(&[member(status, role)]), told(&[member(status, role)])], [update, ""]);
         }
         assert_eq!(told(&[]), "member-leave");
     }

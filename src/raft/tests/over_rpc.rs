@@ -61,13 +61,13 @@ async fn start(
 #[test]
 fn servers_on_sockets_elect_agree_and_remember() {
     Tokio::block_on(async {
-        let (mut rafts, mut servers, mut folders) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let (mut rafts, mut servers, mut dirs) = (Vec::new(), BTreeMap::new(), Vec::new());
         for n in 1..=3 {
             let listener = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
             servers.insert(NodeId::from(n), Server { addr: listener.local_addr().unwrap(), ..server(n) });
             let folder = TestDirectory::new();
             rafts.push(start(n, listener, &folder, BTreeMap::new()).await);
-            folders.push(folder);
+            dirs.push(folder);
         }
         for raft in &rafts {
             // The first may have been elected by now.
@@ -91,7 +91,7 @@ fn servers_on_sockets_elect_agree_and_remember() {
         }
         drop(rafts);
         let nobody = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-        let again = start(1, nobody, &folders[0], BTreeMap::new()).await;
+        let again = start(1, nobody, &dirs[0], BTreeMap::new()).await;
         assert!(again.stats().last_log_index >= last, "what was acknowledged is on the disk");
         again.shutdown().await;
     });
@@ -100,7 +100,7 @@ fn servers_on_sockets_elect_agree_and_remember() {
 #[test]
 fn servers_that_all_come_back_with_new_addresses_elect() {
     Tokio::block_on(async {
-        let folders = [TestDirectory::new(), TestDirectory::new(), TestDirectory::new()];
+        let dirs = [TestDirectory::new(), TestDirectory::new(), TestDirectory::new()];
         let bind = || Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0)));
         let mut servers = BTreeMap::new();
         for life in 0..2 {
@@ -111,7 +111,7 @@ fn servers_that_all_come_back_with_new_addresses_elect() {
                 listeners.push((n, listener));
             }
             let mut rafts = Vec::new();
-            for ((n, listener), folder) in listeners.into_iter().zip(&folders) {
+            for ((n, listener), folder) in listeners.into_iter().zip(&dirs) {
                 rafts.push(start(n, listener, folder, if life == 0 { BTreeMap::new() } else { moved.clone() }).await);
             }
             if life == 0 {

@@ -30,7 +30,7 @@ const PIECE: usize = 8192;
 const AFTER_THE_END: usize = 1 << 20;
 
 /// How long a killed group is awaited. A process stuck in the kernel is reaped later.
-const BURIAL: Duration = Duration::from_secs(1);
+const REAP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs `command`, and fails only if it cannot start. Dropping the future kills the process group, which tokio then
 /// reaps.
@@ -74,7 +74,7 @@ async fn run_into(command: &ProgramSpec, sink: &mut impl OutputSink) -> io::Resu
         Err(_) => {
             group.kill();
             // The result is the same whether or not it was reaped.
-            let _ = timeout::<super::Tokio, _>(BURIAL, group.leader.wait()).await;
+            let _ = timeout::<super::Tokio, _>(REAP_TIMEOUT, group.leader.wait()).await;
             ProgramEnd::TimedOut
         }
     };

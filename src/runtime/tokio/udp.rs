@@ -102,10 +102,10 @@ mod tests {
             }
             for ip in addresses {
                 // A connected socket, whose return route would pick another source address.
-                let asker = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("binds");
-                asker.connect((ip, port)).await.expect("this machine has it");
-                asker.send(b"?").await.expect("sent");
-                let heard = timeout::<Tokio, _>(Duration::from_secs(10), asker.recv(&mut [0; 8])).await;
+                let caller = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("binds");
+                caller.connect((ip, port)).await.expect("this machine has it");
+                caller.send(b"?").await.expect("sent");
+                let heard = timeout::<Tokio, _>(Duration::from_secs(10), caller.recv(&mut [0; 8])).await;
                 assert_eq!(heard.unwrap_or_else(|_| panic!("no answer from {ip}")).expect("received"), 1);
             }
         });

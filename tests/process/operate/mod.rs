@@ -19,12 +19,12 @@ fn source(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
-/// A line for a shell that finds `program` as `muster`, works in `folder` and asks the agent at `address`.
-fn shell(line: &str, program: &Path, folder: &Path, address: &str) -> Command {
+/// A line for a shell that finds `program` as `muster`, works in `dir` and asks the agent at `address`.
+fn shell(line: &str, program: &Path, dir: &Path, address: &str) -> Command {
     let path = format!("{}:{}", program.with_file_name("").display(), std::env::var("PATH").expect("a PATH"));
     let mut shell = Command::new("sh");
-    shell.args(["-ec", line]).current_dir(folder).stdin(Stdio::null());
-    shell.env_clear().env("PATH", path).env("HOME", folder).env("CONSUL_HTTP_ADDR", address);
+    shell.args(["-ec", line]).current_dir(dir).stdin(Stdio::null());
+    shell.env_clear().env("PATH", path).env("HOME", dir).env("CONSUL_HTTP_ADDR", address);
     shell
 }
 

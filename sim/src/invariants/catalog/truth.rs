@@ -113,13 +113,13 @@ impl<'a> GroundTruth<'a> {
         let beats = self.heartbeats().filter(|beat| beat.outcome != Outcome::Failed).map(|beat| (beat.invoked, late(beat)));
         let registered = self.orders().filter(|order| matches!(order.action, InstanceOp::Register(_)));
         let registered = registered.map(|order| (order.invoked, order.done.unwrap_or(self.seen.end)));
-        let mut news: Vec<(Nanos, Nanos)> = beats.chain(registered).collect();
-        news.sort_unstable();
+        let mut update: Vec<(Nanos, Nanos)> = beats.chain(registered).collect();
+        update.sort_unstable();
         let mut bad = Vec::new();
         let mut last = 0;
-        for (n, (_, heard)) in news.iter().enumerate() {
+        for (n, (_, heard)) in update.iter().enumerate() {
             last = last.max(*heard);
-            let to = news.get(n + 1).map_or(self.seen.end, |(invoked, _)| *invoked);
+            let to = update.get(n + 1).map_or(self.seen.end, |(invoked, _)| *invoked);
             bad.push(self.bad(last, to, "it was silent".to_owned()));
         }
         bad

@@ -45,8 +45,8 @@ pub async fn follow(schedule: Schedule, prefix: Arc<str>, observations: ChangesR
             Some(resume) => follower.reread(resume).await,
             None => follower.listen().await,
         }
-        let pause = Duration::from_millis(follower.rng.within(5..800)).min(follower.left());
-        sleep::<Sim>(pause).await;
+        let backoff = Duration::from_millis(follower.rng.within(5..800)).min(follower.left());
+        sleep::<Sim>(backoff).await;
     }
 }
 

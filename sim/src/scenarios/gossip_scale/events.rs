@@ -87,8 +87,8 @@ fn storm(world: &mut GossipWorld) -> Vec<SentEvent> {
         let fired = event(n + 100);
         sent_events.push(SentEvent::after(&world.fired, origin, fired.id));
         world.input(origin, GossipInput::Fire { event: fired });
-        let pause = world.rng().random_range(0..400);
-        world.run_for(Duration::from_millis(pause));
+        let backoff = world.rng().random_range(0..400);
+        world.run_for(Duration::from_millis(backoff));
     }
     world.run_for(Duration::from_secs(300));
     (world.link.loss, world.link.duplicates) = (0.0, 0.0);

@@ -102,10 +102,10 @@ async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<Story>, record
     let mut rng = Prng::new(world::with(|w| w.seed), "probe", client.into());
     KernelWait::after(rng.duration(&(Duration::ZERO..story.every))).await;
     while now() < end {
-        let (from, pause) = (now(), KernelWait::after(story.every));
+        let (from, backoff) = (now(), KernelWait::after(story.every));
         let shown = ask(&probe, &story, &mut kv_client, &mut rng).await;
         probe.samples.push(Sample { from, to: now(), shown });
-        pause.await;
+        backoff.await;
     }
     probe
 }

@@ -121,8 +121,8 @@ mod tests {
 
     #[test]
     fn a_file_goes_away_with_its_last_holder_and_what_was_left_with_the_next_start() {
-        let folder = std::env::temp_dir().join(format!("muster-scratch-{}", std::process::id()));
-        let disk = Tokio::disk(&folder).unwrap();
+        let dir = std::env::temp_dir().join(format!("muster-scratch-{}", std::process::id()));
+        let disk = Tokio::disk(&dir).unwrap();
         disk.create_dir("archives").unwrap();
         disk.create("archives/left").unwrap();
         let temp_files = TemporaryFiles::open(disk.clone()).unwrap();
@@ -138,6 +138,6 @@ mod tests {
         assert_eq!(disk.list("archives").unwrap().len(), 1, "one is held by its reader");
         drop(at);
         assert!(disk.list("archives").unwrap().is_empty());
-        std::fs::remove_dir_all(folder).unwrap();
+        std::fs::remove_dir_all(dir).unwrap();
     }
 }

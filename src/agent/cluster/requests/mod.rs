@@ -161,9 +161,9 @@ impl<R: Runtime> Router<R> {
 
     /// Completes when the leader changes or Raft stops. Never completes on a client agent.
     fn leader_changed(&self) -> impl Future<Output = ()> + Send + 'static {
-        let news = self.leader_update();
+        let update = self.leader_update();
         async move {
-            let _ = news.await;
+            let _ = update.await;
         }
     }
 
@@ -286,8 +286,8 @@ impl<R: Runtime> Router<R> {
             return Err(Refusal::NotLeader(None));
         }
         let mut stopped = false;
-        let news = self.leader_update();
-        let goes_on = hold.pause::<R>(async { stopped = !news.await }).await;
+        let update = self.leader_update();
+        let goes_on = hold.pause::<R>(async { stopped = !update.await }).await;
         // Another server must take over. Retrying here would spin, because a stopped Raft always reports a change.
         if stopped {
             return Err(Refusal::NotLeader(None));

@@ -37,10 +37,10 @@ enum IndexLookup {
 impl<R: Runtime> Router<R> {
     /// Answers a read whose index is ahead of the leader, and so of every server.
     pub(super) async fn answer_after_pause(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> Result<Answer, Refusal> {
-        let pause = PAUSE.min(self.wait_of(options));
+        let backoff = PAUSE.min(self.wait_of(options));
         tokio::select! {
             biased;
-            () = sleep::<R>(pause) => {}
+            () = sleep::<R>(backoff) => {}
             () = self.stopping() => {}
         }
         Ok(self.answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once).await?.0)
@@ -72,10 +72,10 @@ impl<R: Runtime> Router<R> {
     /// Completes when the leader has confirmed that the cluster never reached `index`, and this server has caught up
     /// with it.
     async fn is_unreached(&self, raft: &Raft<R>, index: Index) {
-        let mut pause = PAUSE;
+        let mut backoff = PAUSE;
         loop {
-            sleep::<R>(pause).await;
-            pause = AGAIN;
+            sleep::<R>(backoff).await;
+            backoff = AGAIN;
             // Whatever the client saw was committed before its request, so the leader has it if any server ever did.
             let asked = Box::pin(self.read(&Query::LastChange, &ReadOptions::default(), Some(Relay::Client))).await;
             let Ok(newest) = asked.map(|answered| answered.answer.marks.index) else { continue };

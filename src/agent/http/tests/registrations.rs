@@ -89,8 +89,8 @@ fn a_client_that_knows_the_hash_waits_for_another() {
         served.backend.until_watched(1).await;
         later.services.insert("w1".into(), service("w1", "web", 8).1);
         served.backend.register(later);
-        let news = client.reply("GET").await;
-        assert!(news.status == 200 && news.text().contains(r#""Port":8,"#), "{}", news.text());
+        let update = client.reply("GET").await;
+        assert!(update.status == 200 && update.text().contains(r#""Port":8,"#), "{}", update.text());
         client.send(format!("GET {target}x&wait=5m HTTP/1.1\r\nHost: l\r\n\r\n").as_bytes()).await;
         assert_eq!(client.reply("GET").await.status, 200, "another hash is answered at once");
     });

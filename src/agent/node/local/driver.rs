@@ -75,7 +75,7 @@ impl<R: Runtime> LocalAgent<R> {
             }
             let (states, unkept) = self.step(|core, now| (core.take_states(now), core.take_unkept()));
             let states = Arc::new(states);
-            let pause = (STATE_PAUSE * states.len() as u32).min(STATES_PAUSE);
+            let backoff = (STATE_PAUSE * states.len() as u32).min(STATES_PAUSE);
             let written = self.write_states(states.clone()).await;
             if let Err(error) = &written {
                 if works {
@@ -86,16 +86,16 @@ impl<R: Runtime> LocalAgent<R> {
             }
             works = written.is_ok();
             drop(unkept);
-            self.pause_unless_somebody_waits(pause).await;
+            self.pause_unless_somebody_waits(backoff).await;
         }
     }
 
-    async fn pause_unless_somebody_waits(&self, pause: Duration) {
+    async fn pause_unless_somebody_waits(&self, backoff: Duration) {
         tokio::select! {
             biased;
             // Passed on to the round that follows.
             () = self.0.urgent.notified() => self.0.urgent.notify_one(),
-            () = sleep::<R>(pause) => {}
+            () = sleep::<R>(backoff) => {}
         }
     }
 
@@ -272,7 +272,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                     Some(PoolNotice::Reconcile) => true,
                     None => return,
                 },
-                news = led => match news {
+                update = led => match update {
                     true => true,
                     false => return,
                 },

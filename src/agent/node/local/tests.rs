@@ -19,8 +19,8 @@ impl Place {
         Place(std::env::temp_dir().join(format!("muster-local-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))))
     }
 
-    fn file(&self, folder: RecordFolder, id: &str) -> PathBuf {
-        self.0.join(folder.path()).join(RecordFile::of(folder, id).name)
+    fn file(&self, dir: RecordFolder, id: &str) -> PathBuf {
+        self.0.join(dir.path()).join(RecordFile::of(dir, id).name)
     }
 
     async fn open_with(&self, config: &Config) -> LocalAgent<Tokio> {

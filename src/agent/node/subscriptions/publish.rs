@@ -133,9 +133,9 @@ impl<R: Runtime> Subscriptions<R> {
                     () = self.router.stopping() => return WakeReason::Stopping,
                 }
         // Example: a deployment changes 50 checks within 8 ms. This delay makes them one batch instead of 50.
-        let pause = MIN_BATCH_INTERVAL.saturating_sub(R::now().since(poll.subscription.answered()));
-        if !pause.is_zero() {
-            sleep::<R>(pause).await;
+        let backoff = MIN_BATCH_INTERVAL.saturating_sub(R::now().since(poll.subscription.answered()));
+        if !backoff.is_zero() {
+            sleep::<R>(backoff).await;
         }
         WakeReason::ByChange
     }

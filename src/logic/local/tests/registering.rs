@@ -17,7 +17,7 @@ fn a_registration_is_written_watched_and_told() {
     let ids = ["web", "c1", "c2"];
     let told = files(&effects, &ids);
     assert_eq!(
-        told.iter().map(|(what, folder, id)| (*what, *folder, id.as_str())).collect::<Vec<_>>(),
+        told.iter().map(|(what, dir, id)| (*what, *dir, id.as_str())).collect::<Vec<_>>(),
         [
             ("write", "services", "web"),
             ("write", "checks", "c1"),
@@ -82,7 +82,7 @@ fn a_deregistered_service_takes_its_checks_and_files_along() {
     assert!(local.view().services.is_empty() && local.view().checks.is_empty());
     let removed = files(&effects, &["web", "c1", "extra"]);
     for expected in [("services", "web"), ("checks", "c1"), ("checks/state", "c1"), ("checks", "extra")] {
-        assert!(removed.iter().any(|(what, folder, id)| *what == "remove" && (*folder, id.as_str()) == expected), "{expected:?}");
+        assert!(removed.iter().any(|(what, dir, id)| *what == "remove" && (*dir, id.as_str()) == expected), "{expected:?}");
     }
     assert_eq!(effects.health.len(), 2);
 }

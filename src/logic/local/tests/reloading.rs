@@ -16,7 +16,7 @@ fn what_is_the_same_is_left_alone() {
     let mut local = empty();
     let first = reload(&mut local, vec![service("web", &["c1"])], vec![check_of("web", "c2"), check_of("", "c3")]);
     let ids = ["web", "c1", "c2", "c3"];
-    assert!(files(&first, &ids).iter().all(|(_, folder, _)| *folder == "checks/state"), "files are their own record");
+    assert!(files(&first, &ids).iter().all(|(_, dir, _)| *dir == "checks/state"), "files are their own record");
     settle(&mut local, "c1", Passing, "fine");
     let again = reload(&mut local, vec![service("web", &["c1"])], vec![check_of("web", "c2"), check_of("", "c3")]);
     assert!(again.is_empty(), "{again:?}");
@@ -58,7 +58,7 @@ fn a_file_wins_over_a_registration_of_the_same_id() {
     let effects = reload(&mut local, vec![service("web", &["c1"])], Vec::new());
     let removed = files(&effects, &["web", "c1"]);
     assert_eq!(
-        removed.iter().map(|(what, folder, id)| (*what, *folder, id.as_str())).collect::<Vec<_>>(),
+        removed.iter().map(|(what, dir, id)| (*what, *dir, id.as_str())).collect::<Vec<_>>(),
         [("remove", "services", "web"), ("remove", "checks", "c1")]
     );
     assert_eq!(

@@ -151,7 +151,7 @@ fn files_win_and_what_belongs_to_nobody_is_removed() {
     );
     let mut removed = files(&effects, &["web", "c", "gone", "orphan"]);
     removed.sort();
-    let removed: Vec<_> = removed.iter().map(|(what, folder, id)| (*what, *folder, id.as_str())).collect();
+    let removed: Vec<_> = removed.iter().map(|(what, dir, id)| (*what, *dir, id.as_str())).collect();
     assert_eq!(
         removed,
         [("remove", "checks", "c"), ("remove", "checks", "orphan"), ("remove", "checks/state", "gone"), ("remove", "services", "web"),]

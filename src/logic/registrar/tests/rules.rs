@@ -86,12 +86,13 @@ fn in_the_hosts_network_exposed_ports_are_reached_as_they_are() {
 
 #[test]
 fn in_the_network_of_another_container_its_address_counts() {
-    let guest = with(container("guest", "web", &[("80/tcp", 0)], &[]), "/HostConfig/NetworkMode", json!("container:abc"));
-    let guest = with(with(guest, "/NetworkSettings/Ports", json!({})), "/NetworkSettings/Networks", json!({}));
-    let (guest, owner) = (read(with(guest, "/NetworkSettings/IPAddress", json!(""))), read(container("owner", "pause", &[], &[])));
+    let connection = with(container("guest", "web", &[("80/tcp", 0)], &[]), "/HostConfig/NetworkMode", json!("container:abc"));
+    let connection = with(with(connection, "/NetworkSettings/Ports", json!({})), "/NetworkSettings/Networks", json!({}));
+    let (connection, owner) =
+        (read(with(connection, "/NetworkSettings/IPAddress", json!(""))), read(container("owner", "pause", &[], &[])));
     let forced = with_rules(|rules| rules.ip = Some("10.9.9.9".parse().expect("an address")));
     for options in [options(), forced] {
-        assert_eq!(shown(&services_of(&guest, Some(&owner), &options)), ["hostname:guest:80 web 172.17.0.2:80"]);
+        assert_eq!(shown(&services_of(&connection, Some(&owner), &options)), ["hostname:guest:80 web 172.17.0.2:80"]);
     }
 }
 

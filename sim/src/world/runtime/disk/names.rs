@@ -140,12 +140,12 @@ impl Names {
     pub fn lose_power(&mut self, rng: &mut Prng) {
         let mut ended: BTreeSet<String> = BTreeSet::new();
         for change in std::mem::take(&mut self.unsynced).into_values() {
-            let folders: Vec<String> = match &change {
+            let dirs: Vec<String> = match &change {
                 NameChange::Set(path, _) | NameChange::Unset(path) => vec![directory_of(path).to_owned()],
                 NameChange::Move(from, to, _) => vec![directory_of(from).to_owned(), directory_of(to).to_owned()],
             };
-            if folders.iter().any(|directory| ended.contains(directory)) || rng.chance(400_000) {
-                ended.extend(folders);
+            if dirs.iter().any(|directory| ended.contains(directory)) || rng.chance(400_000) {
+                ended.extend(dirs);
             } else {
                 change.apply(&mut self.durable);
             }

@@ -121,11 +121,11 @@ const MANY_ROUNDS: &str = "SCRAM-SHA-256$200000:MDEyMzQ1Njc4OWFiY2RlZg==$vI052H2
 /// A database with one role per authentication method.
 fn postgres() -> Option<Server> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok();
-    let mut folders: Vec<PathBuf> = versions.into_iter().flatten().flatten().map(|entry| entry.path().join("bin")).collect();
+    let mut dirs: Vec<PathBuf> = versions.into_iter().flatten().flatten().map(|entry| entry.path().join("bin")).collect();
     // The client package creates such a directory too.
-    folders.retain(|folder| folder.join("initdb").exists());
-    folders.sort();
-    let Some(programs) = folders.pop() else {
+    dirs.retain(|folder| folder.join("initdb").exists());
+    dirs.sort();
+    let Some(programs) = dirs.pop() else {
         skip("PostgreSQL is not installed below /usr/lib/postgresql");
         return None;
     };
