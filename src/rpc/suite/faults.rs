@@ -7,6 +7,7 @@ use bytes::Bytes;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+/// A call to an address without a listener fails as not sent.
 pub async fn a_refused_dial_was_not_sent<R: Runtime>(host: IpAddr) {
     let nobody = SocketAddr::new(host, 1);
     let reply = soon::<R, _>("an answer", pool::<R>(RpcLimits::default()).call(nobody, ECHO, Bytes::new(), LONG)).await;
