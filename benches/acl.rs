@@ -1,4 +1,4 @@
-//! What ACLs cost: a token's way from its secret to a verdict, and filtering a list. `cargo bench --bench acl`.
+//! Cost of ACLs: resolving and authorizing a token, and filtering a list. `cargo bench --bench acl`.
 
 use muster::acl::Resource;
 use muster::api::registration::parse_registration;

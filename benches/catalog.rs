@@ -1,8 +1,7 @@
-//! What the catalog costs: a registration, a look at a service's health, waking those who wait, memory.
-//! `cargo bench --bench catalog [instances]`.
+//! Cost of the catalog: registration, health queries, waking watchers, memory. `cargo bench --bench catalog
+//! [instances]`.
 //!
-//! Every measurement runs on a catalog with so many instances (a million unless told) of 1,000 services on nodes of
-//! ten, one check each.
+//! The catalog has that many instances (default: a million) of 1,000 services, ten per node, with one check each.
 
 use muster::logic::query::{Query, RowFilter, Rows};
 use muster::model::{CheckStatus, NodeId, NodeName, ServiceSpec, Timestamp, Topic};
@@ -13,13 +12,12 @@ use muster::state::{CatalogCommand, Command, NodeUpdate, Stamped, State, Touched
 use muster::watch::Watches;
 use std::hint::black_box;
 
-/// Instances of a node.
+/// Instances per node.
 const PER_NODE: usize = 10;
-/// Services of the catalog.
 const SERVICES: usize = 1_000;
-/// Registrations of which a leader publishes a view each time.
+/// Registrations that each publish a view, as on a leader.
 const APPLIED: usize = 20_000;
-/// Those who wait, each for a service of its own.
+/// Watchers, one per service.
 const WAITERS: usize = 10_000;
 
 fn main() {
@@ -51,7 +49,7 @@ fn tell(what: &str, each: f64) {
     println!("{what:<58}{:>12.3}", each * 1e6);
 }
 
-/// Bytes of this program that are in memory.
+/// Resident memory in bytes.
 fn resident() -> f64 {
     let pages = std::fs::read_to_string("/proc/self/statm").ok();
     let pages = pages.and_then(|text| text.split(' ').nth(1)?.parse::<f64>().ok());
@@ -158,7 +156,7 @@ impl Catalog {
     }
 }
 
-/// Each wakes one; then all at once.
+/// Wakes the watchers one by one, then all at once.
 fn wakes() {
     let name = |n: usize| Topic::ServiceHealth(format!("service-{n:05}").into());
     let touched = |n: usize| {

@@ -1,5 +1,4 @@
-//! What an answer costs from datagram to datagram, and what other parsers take for the same bytes:
-//! `cargo bench --bench dns_answer`.
+//! Cost of a DNS response from datagram to datagram, compared with other libraries: `cargo bench --bench dns_answer`.
 
 use hickory_proto::op::Message;
 use muster::dns::{
@@ -17,7 +16,7 @@ use rand_chacha::rand_core::SeedableRng;
 use std::hint::black_box;
 use std::time::Duration;
 
-/// Instances in the whole catalog beside those that are asked for.
+/// Instances in the catalog besides the queried ones.
 const OTHERS: usize = 100_000;
 
 fn main() {
@@ -41,7 +40,7 @@ struct Bench {
     nodes: usize,
 }
 
-/// Microseconds that each of so many rounds takes.
+/// Microseconds per round.
 fn each(rounds: usize, mut work: impl FnMut()) -> f64 {
     let begun = Tokio::now();
     (0..rounds).for_each(|_| work());
@@ -63,7 +62,7 @@ impl Bench {
         Bench { state: State::default(), settings, nodes: 0 }
     }
 
-    /// Registers so many instances, a node each, one check each and one of the node.
+    /// Registers `count` instances, each on its own node, with one service check and one node check.
     fn fill(&mut self, service: &str, count: usize) {
         for _ in 0..count {
             let n = self.nodes;

@@ -1,5 +1,5 @@
-//! What a health query pays beyond finding its rows: the expression made ready, applied to instances, and the answer
-//! written. `cargo bench --bench filter`.
+//! Cost of a health query beyond the lookup: compiling the filter, evaluating it and encoding the response. `cargo
+//! bench --bench filter`.
 
 use muster::api::catalog::EmptyList;
 use muster::api::document::Document;
@@ -14,7 +14,7 @@ use muster::state::services::Service;
 use std::hint::black_box;
 use std::sync::Arc;
 
-/// How often each thing is done for one figure.
+/// Iterations per measurement.
 const ROUNDS: u32 = 2_000;
 
 const EXPRESSIONS: [&str; 5] = [
@@ -59,7 +59,7 @@ fn written(instances: &[Instance]) -> Vec<u8> {
     to.finish(Layout::Compact)
 }
 
-/// Nanoseconds for one of so many.
+/// Nanoseconds per round.
 fn each(rounds: u32, mut once: impl FnMut()) -> f64 {
     once();
     let began = Tokio::now();

@@ -1,5 +1,5 @@
-//! What one member of a pool pays: a probe round, a packet received, a packet full of news, a sync.
-//! `cargo bench --bench gossip_round`.
+//! Gossip cost per member: a probe round, a received packet, a packet full of updates, a sync. `cargo bench --bench
+//! gossip_round`.
 
 use bytes::Bytes;
 use muster::config::GossipTuning;
@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Nanoseconds for one step in a pool of so many.
+/// Nanoseconds per step, given the pool size.
 type Measure = fn(usize) -> f64;
 
 fn main() {

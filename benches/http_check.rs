@@ -1,5 +1,4 @@
-//! What an HTTP check costs the agent, in CPU time: checks of a server on this machine that runs in a process of its
-//! own. `cargo bench --bench http_check`.
+//! CPU time of an HTTP check, against a local server in a separate process. `cargo bench --bench http_check`.
 
 use muster::agent::checks::{ProbeSetting, run};
 use muster::model::{CheckStatus, HttpProbe, Probe, Redirects, TlsProbe};
@@ -12,11 +11,11 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Checks measured, and how many are under way at a time.
+/// Checks measured, and how many are in flight at a time.
 const CHECKS: usize = 20_000;
 const AT_ONCE: usize = 8;
 
-/// Checks an agent may have, and how often each runs, by which the share of a core is told.
+/// Number of checks and their interval, for reporting the share of a core.
 const AGENT: (f64, f64) = (10_000.0, 10.0);
 
 fn main() {
@@ -64,7 +63,7 @@ async fn measure(addr: SocketAddr) {
             let (probe, setting) = (probe.clone(), setting.clone());
             Tokio::spawn(async move {
                 for _ in 0..CHECKS / AT_ONCE {
-                    // A task a check, as the agent runs them.
+                    // One task per check, as in the agent.
                     let (probe, setting) = (probe.clone(), setting.clone());
                     let checking = Tokio::spawn(async move { run::<Tokio>(&probe, Duration::from_secs(10), 4096, &setting).await });
                     let verdict = checking.await.expect("not aborted");
@@ -78,7 +77,7 @@ async fn measure(addr: SocketAddr) {
     }
 }
 
-/// A server that reads a request and answers.
+/// A minimal HTTP server.
 fn serve() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
     println!("{}", listener.local_addr().expect("bound"));

@@ -1,5 +1,5 @@
-//! Reads and writes a second of one server, over HTTP and over HTTPS: the server on one core, 64 kept-alive connections
-//! on another. `cargo bench --bench https`.
+//! Read and write throughput of one server over HTTP and HTTPS: the server on one core, 64 keep-alive connections on
+//! another. `cargo bench --bench https`.
 #![allow(clippy::disallowed_methods, reason = "the client of a real process lives on the real clock")]
 
 use rustix::thread::{CpuSet, sched_setaffinity};
@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 const CONNECTIONS: usize = 64;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(3);
-/// Where the agent listens: a loopback address that no agent of this machine takes by default.
+/// A loopback address that no other agent uses by default.
 const HOST: &str = "127.44.0.1";
 
 const READ: &str = "GET /v1/kv/key HTTP/1.1\r\nHost: muster\r\n\r\n";
@@ -35,7 +35,7 @@ fn main() {
     std::fs::remove_dir_all(&dir).expect("removed");
 }
 
-/// A server with certificates of `muster tls`, which ends with this value.
+/// A server with certificates from `muster tls`. Killed on drop.
 struct Agent(Child);
 
 impl Agent {
@@ -89,7 +89,7 @@ async fn measure(dir: &Path) {
     }
 }
 
-/// Whether the server takes writes yet.
+/// Whether the server accepts writes yet.
 async fn written(write: &str) -> bool {
     let Ok(mut stream) = TcpStream::connect((HOST, 8500)).await else { return false };
     exchange(&mut stream, write, &mut vec![0; 4096]).await.starts_with(b"HTTP/1.1 200")
@@ -102,7 +102,7 @@ fn connector(dir: &Path) -> TlsConnector {
     TlsConnector::from(Arc::new(rustls::ClientConfig::builder().with_root_certificates(cas).with_no_client_auth()))
 }
 
-/// Requests a second over all connections, counted once all are open.
+/// Requests per second over all connections, counted once all are open.
 async fn rate(request: &str, tls: Option<&TlsConnector>) -> f64 {
     let mut streams: Vec<Box<dyn Stream>> = Vec::new();
     for _ in 0..CONNECTIONS {
@@ -132,7 +132,7 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
-/// Sends a request and reads its answer, which the agent writes at once: small answers come whole.
+/// Sends a request and reads the response. The agent writes it at once, so a small response arrives whole.
 async fn exchange<'a>(stream: &mut (impl Stream + ?Sized), request: &str, answer: &'a mut [u8]) -> &'a [u8] {
     stream.write_all(request.as_bytes()).await.expect("written");
     stream.flush().await.expect("written");

@@ -1,5 +1,5 @@
-//! Writes a second of one client that waits for each answer, beside the most that the machine allows:
-//! `cargo bench --bench single_writer`.
+//! Write throughput of one sequential client, compared with the host's upper limit: `cargo bench --bench
+//! single_writer`.
 //!
 //! A bare server parses nothing and keeps no state. It only makes the system calls that a durable write needs. All
 //! contenders take turns every few dozen milliseconds, because the speed of a virtual machine changes within seconds.
@@ -26,9 +26,9 @@ const RECORDS_A_FILE: usize = 20_000;
 struct Contender<'a> {
     name: &'static str,
     write: Box<dyn FnMut()>,
-    /// Those whose processor time is told.
+    /// The servers whose CPU time is reported.
     servers: &'a [Agent],
-    /// For each turn: writes a second, and microseconds of processor time for each.
+    /// For each turn: writes per second, and microseconds of CPU time per write.
     turns: Vec<[f64; 2]>,
 }
 
@@ -80,7 +80,7 @@ fn writer(mut connection: Connection) -> Box<dyn FnMut()> {
     Box::new(move || drop(connection.call("PUT", "/v1/kv/key", &value).ok()))
 }
 
-/// So many voting servers, of which the first leads.
+/// `size` voters, of which the first is the leader.
 fn cluster(size: usize) -> Vec<Agent> {
     let mut servers = vec![Agent::server()];
     while servers.len() < size {
@@ -91,7 +91,7 @@ fn cluster(size: usize) -> Vec<Agent> {
     servers
 }
 
-/// A file whose blocks are written already, which makes a sync cheapest.
+/// A preallocated file, which makes a sync cheapest.
 struct BareLog {
     file: File,
     records: usize,
@@ -114,7 +114,7 @@ impl BareLog {
     }
 }
 
-/// A leader for one connection. It answers when its own log and that of one follower, if any, have the write.
+/// A leader for one connection. It responds when its own log and that of one follower, if any, have the write.
 fn bare_cluster(followers: usize) -> SocketAddr {
     let followers: Vec<SocketAddr> = (0..followers).map(|_| bare_follower()).collect();
     let (listener, socket, mut log) = (TcpListener::bind("127.0.0.1:0").expect("a port"), udp_socket(), BareLog::new());
@@ -144,7 +144,7 @@ fn bare_follower() -> SocketAddr {
     std::thread::spawn(move || {
         let mut index = [0; 8];
         while let Ok((_, leader)) = socket.recv_from(&mut index) {
-            // One that is behind catches up with a single sync.
+            // A lagging follower catches up with a single sync.
             while recv(&socket, &mut index, RecvFlags::DONTWAIT).is_ok() {}
             log.append();
             socket.send_to(&index, leader).expect("sent");

@@ -1,5 +1,5 @@
-//! What a snapshot archive costs: writing and checking one of so many keys (a million unless told), and what history
-//! adds to a write. `cargo bench --bench snapshot [keys]`.
+//! Cost of writing and verifying a snapshot archive (default: a million keys), and the overhead of history per write.
+//! `cargo bench --bench snapshot [keys]`.
 
 use muster::model::{Key, Timestamp};
 use muster::runtime::{Runtime, tokio::Tokio};

@@ -1,5 +1,5 @@
-//! What a batch costs in the write-ahead log, beside what the disk asks for the same bytes:
-//! `cargo bench --bench wal [seconds]`.
+//! Cost of a batch in the write-ahead log, compared with a raw write of the same bytes: `cargo bench --bench wal
+//! [seconds]`.
 //!
 //! Each row appends batches one after the other, as a leader under load does, and waits until each is durable.
 
@@ -9,9 +9,9 @@ use muster::runtime::{Disk, DiskFile, Runtime};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Bytes of an entry's body: a 100-byte value, its key and what belongs to it.
+/// Bytes of an entry's body: a 100-byte value, its key and its metadata.
 const BODY: usize = 160;
-/// Bytes a record has beside its body.
+/// Bytes of a record's header.
 const HEADER: usize = 49;
 
 fn main() {
@@ -29,7 +29,7 @@ fn main() {
     let _ = std::fs::remove_dir_all(&room);
 }
 
-/// Runs `step` for `duration`; seconds a step.
+/// Runs `step` for `duration`. Returns seconds per step.
 async fn pace(duration: Duration, mut step: impl AsyncFnMut(u64)) -> f64 {
     let begun = Tokio::now();
     let mut steps = 0;
@@ -40,7 +40,7 @@ async fn pace(duration: Duration, mut step: impl AsyncFnMut(u64)) -> f64 {
     Tokio::now().since(begun).as_secs_f64() / steps as f64
 }
 
-/// Writes as many bytes as the log would into a pre-allocated file, round and round, and syncs.
+/// Writes as many bytes as the log would into a pre-allocated file, wrapping around, and syncs.
 async fn raw(room: &std::path::Path, batch: usize, duration: Duration) -> f64 {
     let disk = Tokio::disk(room).expect("a folder to write to");
     let file = disk.create("raw").expect("a file");

@@ -1,5 +1,5 @@
-//! The programs that the documents show, run against real agents. One whose language or library is not installed is
-//! skipped, and says so.
+//! The example programs in the docs, run against real agents. An example whose language or library is not installed is
+//! skipped.
 #![allow(clippy::disallowed_methods, reason = "a test of real processes")]
 
 #[path = "support/skip.rs"]
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// How long an agent may take for what takes it a second on an idle machine.
+/// Timeout for operations that take a second on an idle host.
 const LONG: Duration = Duration::from_secs(40);
 
 /// The first block of this language in a page below `docs/`.
@@ -25,7 +25,7 @@ fn block(page: &str, language: &str) -> String {
     rest.split_once("```").expect("the block ends").0.to_owned()
 }
 
-/// What a command prints, or all that is known of its failure.
+/// A command's output, or the details of its failure.
 fn printed(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|e| format!("{command:?}: {e}"))?;
     let (out, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -36,7 +36,7 @@ fn probe(program: &str, args: &[&str]) -> Option<String> {
     printed(Command::new(program).args(args)).ok()
 }
 
-/// A loopback network, a folder and perhaps an agent of one test.
+/// One test's loopback network, directory and optional agent.
 struct Site {
     network: String,
     folder: PathBuf,
@@ -53,7 +53,7 @@ impl Site {
         Site { network: format!("127.{}.{}", number / 250 % 30 + 220, number % 250 + 1), folder, agent: None }
     }
 
-    /// An agent with two instances of `web`, and a file with the lookup in this language, which asks that agent.
+    /// An agent with two instances of `web`, and a file with the lookup in this language, which queries that agent.
     fn with_lookup(language: &str, file: &str) -> Site {
         let mut site = Site::new();
         let address = format!("{}.1", site.network);
@@ -77,17 +77,17 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         if let Some(agent) = &mut self.agent {
-            // It may have ended by itself.
+            // It may have exited already.
             let _ = agent.kill().and_then(|()| agent.wait());
         }
         if !std::thread::panicking() {
-            // What is left of it lies below the target folder and harms nobody.
+            // Leftovers under the target directory are harmless.
             let _ = fs::remove_dir_all(&self.folder);
         }
     }
 }
 
-/// Asks again while the agent starts, and when a busy machine lets a question time out.
+/// Retries while the agent starts, and when a query times out on a busy host.
 fn assert_finds_both(lookup: &mut Command) {
     let end = Instant::now() + LONG;
     loop {

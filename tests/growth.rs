@@ -1,4 +1,5 @@
-//! Cost follows the change: the trials of `benches/growth/` at small sizes, judged by memory and counted work alone.
+//! Cost is proportional to the change: the benchmarks of `benches/growth/` at small sizes, checked by memory and work
+//! counters only.
 #![allow(clippy::disallowed_methods, reason = "real processes live on the real clock")]
 
 #[path = "../benches/growth/agent.rs"]
@@ -18,7 +19,8 @@ fn ten_times_as_much_takes_no_more_for_each_unit_or_change() {
         let report = format!("{}: {small:?} at 1x, {large:?} at 10x", dimension.name);
         // Few units may fit into memory that the process had already.
         assert!(large.memory <= 1.3 * small.memory.max(4_096.0), "{report}");
-        // Every 10 s a server looks at all that a client agent follows, which may fall into the trial twice.
+        // Every 10 s a server scans all of a client agent's subscriptions, which may happen twice during the
+        // measurement.
         assert!(large.change.rows <= 1.3 * small.change.rows + 10.0, "{report}");
         assert!(large.change.bytes <= 1.3 * small.change.bytes && large.change.entries <= 1.3 * small.change.entries, "{report}");
         assert!(dimension.name != "watchers" || large.memory <= 12.0 * 1_024.0, "{report}");
@@ -48,7 +50,7 @@ fn a_change_after_a_quiet_time_costs_no_scan_and_each_token_keeps_its_own_rows()
     let paths = [&token[..], "token=root"].map(|token| format!("/v1/health/service/s0?cached&filter=Service.Port==2&{token}"));
     let index = server.connect().get(&paths[1]).index;
     let mut watchers = [&server, &client].map(|agent| agent.open_watchers(2, |number| format!("{}&index={index}", paths[number])));
-    // Answers that nobody holds are forgotten after two seconds.
+    // Unreferenced results are evicted after two seconds.
     std::thread::sleep(Duration::from_secs(3));
     [&server, &client].into_iter().for_each(agent::Agent::settle);
     let mut at_client = agent::Usage::default();
@@ -75,7 +77,7 @@ fn a_template_does_not_multiply_a_long_name() {
     }
 }
 
-/// The ID of the thread that uses the most processor time during `work`.
+/// The ID of the thread that uses the most CPU time during `work`.
 fn busiest_thread(agent: &agent::Agent, work: impl FnOnce()) -> u64 {
     let before = agent.micros_by_thread();
     work();

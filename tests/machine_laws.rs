@@ -1,4 +1,4 @@
-//! The laws of [`muster::model::Machine`], the same for every machine of the house.
+//! Property tests of the [`muster::model::Machine`] contract, for every state machine.
 
 #[path = "machine_laws/mod.rs"]
 mod machine_laws;

@@ -1,5 +1,5 @@
-//! Bytes from anyone never panic the agent: every fuzz target is replayed over its committed corpus, its seeds, changed
-//! copies of both and noise.
+//! No input makes the agent panic: every fuzz target is replayed over its committed corpus, its seeds, mutations of
+//! both, and random bytes.
 
 #[path = "../fuzz/src/lib.rs"]
 mod targets;
@@ -12,12 +12,12 @@ use std::path::PathBuf;
 
 type Seeds = Vec<(&'static str, Vec<u8>)>;
 
-/// One target: its name, what it runs, what it starts from.
+/// A fuzz target: its name, function and seeds.
 struct Target {
     name: &'static str,
     run: fn(&[u8]),
     seeds: fn() -> Seeds,
-    /// How many changed copies and how much noise to try: as many as a second or two takes.
+    /// Number of mutated and random inputs, chosen to take a second or two.
     rounds: usize,
 }
 
@@ -57,7 +57,7 @@ impl Target {
         files.iter().map(|file| (file.display().to_string(), fs::read(file).expect("a readable file"))).collect()
     }
 
-    /// Runs one input; the panic says which it was, so that it can be put into the corpus.
+    /// Runs one input; the panic reports which it was, so that it can be put into the corpus.
     fn try_one(&self, what: &str, input: &[u8]) {
         if catch_unwind(AssertUnwindSafe(|| (self.run)(input))).is_err() {
             panic!("{} panicked on {what}: {} bytes, hex {}", self.name, input.len(), hex(input));
@@ -87,8 +87,8 @@ fn below(draws: &mut ChaCha8Rng, bound: usize) -> usize {
     (draws.next_u64() % bound.max(1) as u64) as usize
 }
 
-/// A copy with one to four changes: bytes replaced, a bit turned, cut, repeated, joined with another input, or a length
-/// set to its extremes.
+/// A copy with one to four mutations: replaced bytes, a bit flip, truncation, repetition, splicing with another input,
+/// or an extreme length.
 fn changed(draws: &mut ChaCha8Rng, start: &[u8], other: &[u8]) -> Vec<u8> {
     let mut input = start.to_vec();
     for _ in 0..=below(draws, 4) {

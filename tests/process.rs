@@ -1,5 +1,5 @@
-//! Real agents as real processes on loopback addresses with the default ports: what README promises, and what hostile
-//! bytes do. Few and thin: the simulator tries the rest.
+//! End-to-end tests of real agent processes on loopback addresses with the default ports. They are few and shallow: the
+//! simulator covers the rest.
 #![allow(clippy::disallowed_methods, reason = "a test of real sockets and processes lives on the real clock and on threads")]
 
 #[path = "conformance/http.rs"]

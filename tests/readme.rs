@@ -1,13 +1,13 @@
-//! What the documents tell people to type exists, and so does every file they name.
+//! Every command and file that the docs name exists.
 #![allow(clippy::disallowed_methods, reason = "a test of a real process")]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Documents at the root; those below `docs/` come on top.
+/// Documents at the root, in addition to those in `docs/`.
 const AT_ROOT: [&str; 4] = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
 
-/// What paths in this repository begin with.
+/// Prefixes of paths in this repository.
 const FOLDERS: [&str; 9] = ["scripts/", "src/", "sim/", "tests/", "docs/", "fuzz/", "benches/", ".ci/", ".cargo/"];
 
 fn root() -> PathBuf {
@@ -33,7 +33,7 @@ fn blocks<'a>(document: &'a str, language: &str) -> Vec<&'a str> {
     document.split(&opening).skip(1).map(|rest| rest.split("```").next().unwrap_or_default()).collect()
 }
 
-/// The lines behind `$ ` in the console blocks.
+/// The lines after `$ ` in the console blocks.
 fn commands(document: &str) -> Vec<String> {
     let lines = blocks(document, "console").into_iter().flat_map(str::lines);
     lines.filter_map(|line| line.trim_start().strip_prefix("$ ")).map(str::to_owned).collect()
@@ -57,8 +57,8 @@ fn muster(args: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What `-help` says of the command that these words begin with, which `muster help -all` must list. The rest are
-/// its arguments: it is not run with them.
+/// The `-help` output of the command that these words begin with, which `muster help -all` must list. The remaining
+/// words are its arguments, and are not passed.
 fn help(words: &[&str]) -> String {
     let listed = muster(&["help", "-all"]);
     let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_prefix("  ")?.split("  ").next()).collect();
@@ -111,7 +111,7 @@ fn the_first_commands_are_smoked() {
     assert!(lines.contains(&"cargo run --release -- agent -dev".to_owned()) && script.contains(r#""$@" agent -dev"#));
 }
 
-/// Each block of HCL is taken by an agent, alone but for the two settings that every agent needs.
+/// Each HCL block is a valid configuration, given the two settings that every agent needs.
 #[test]
 fn every_configuration_shown_is_valid() {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("readme-configurations");
@@ -130,7 +130,7 @@ fn every_configuration_shown_is_valid() {
     assert!(tried >= 5, "only {tried} configurations were tried");
 }
 
-/// The name that a link to a heading has: lower case, blanks as dashes, no other signs.
+/// A heading's anchor: lower case, spaces as dashes, no other punctuation.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim().chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
     kept.map(|c| if c == ' ' { '-' } else { c.to_ascii_lowercase() }).collect()

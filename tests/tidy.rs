@@ -1,5 +1,4 @@
-//! The house keeps its rules: who imports whom, what stands below the sockets, sizes and names. `ARCHITECTURE.md` tells
-//! the reasons.
+//! Enforces the project's rules: layering, banned calls, sizes and names. `ARCHITECTURE.md` gives the reasons.
 
 #[path = "tidy/mod.rs"]
 mod tidy;

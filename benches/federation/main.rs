@@ -1,5 +1,5 @@
-//! What a request to another datacenter costs, while that one works and while it is frozen. With `-- idle`, what 15
-//! idle servers send instead; that counts all of loopback, so run it in a network namespace of its own.
+//! Cost of a request to a healthy and to a frozen datacenter. With `-- idle`, the traffic of 15 idle servers instead;
+//! that counts all of loopback, so run it in its own network namespace.
 #![allow(clippy::disallowed_methods, reason = "real processes live on the real clock")]
 
 #[path = "../growth/agent.rs"]

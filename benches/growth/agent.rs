@@ -1,4 +1,4 @@
-//! Real agents on loopback addresses of their own, a plain HTTP client, and what the agents have used so far.
+//! Real agents on their own loopback addresses, a plain HTTP client, and the agents' resource usage.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
@@ -19,7 +19,7 @@ pub struct Agent {
     folder: PathBuf,
 }
 
-/// What an agent has used and done since its start.
+/// An agent's resource usage and work counters since its start.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
     pub micros: f64,
@@ -29,7 +29,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// What each of `count` steps took since `before`.
+    /// Usage per step, for `count` steps since `before`.
     pub fn each_since(self, before: Usage, count: usize) -> Usage {
         let each = |of: fn(Usage) -> f64| (of(self) - of(before)) / count as f64;
         Usage { micros: each(|it| it.micros), rows: each(|it| it.rows), bytes: each(|it| it.bytes), entries: each(|it| it.entries) }
@@ -65,7 +65,7 @@ impl Agent {
         Connection::to((self.address.as_str(), 8500))
     }
 
-    /// Puts `count` bodies to their paths, over several connections so that they share syncs.
+    /// Sends `count` PUT requests, over several connections so that they share syncs.
     pub fn put_all(&self, count: usize, request: impl Fn(usize) -> (String, Value)) {
         let mut connections: Vec<Connection> = (0..8).map(|_| self.connect()).collect();
         for first in (0..count).step_by(8) {
@@ -83,7 +83,7 @@ impl Agent {
         raise_open_files();
         let open = |number: usize| {
             let mut watcher = self.connect();
-            // An answer first, so that connections are not opened faster than they are accepted.
+            // Await a response first, so that connections are not opened faster than they are accepted.
             watcher.get("/v1/kv/bystander");
             watcher.send("GET", &path(number), "");
             watcher
@@ -97,12 +97,12 @@ impl Agent {
         first_number(status.split_once("RssAnon:").expect("Linux tells it").1) * 1024.0
     }
 
-    /// Processor time of the threads that still run.
+    /// CPU time of the live threads.
     pub fn micros(&self) -> f64 {
         self.micros_by_thread().iter().map(|(_, micros)| micros).sum()
     }
 
-    /// The same with the ID of each thread.
+    /// CPU time by thread ID.
     pub fn micros_by_thread(&self) -> Vec<(u64, f64)> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.process.id())).expect("a running agent").flatten();
         let micros = |thread: &fs::DirEntry| Some(first_number(&fs::read_to_string(thread.path().join("schedstat")).ok()?) / 1e3);
@@ -119,7 +119,7 @@ impl Agent {
         Usage { micros: 0.0, rows, bytes, entries: gauge("raft.last_index").unwrap_or(0.0) }
     }
 
-    /// What one of `count` steps takes: the mean of the counts, and the median of the processor time.
+    /// Usage per step: the mean of the counters, and the median CPU time.
     pub fn cost_of(&self, count: usize, mut step: impl FnMut(usize)) -> Usage {
         let before = self.counts();
         let mut times = Vec::new();
@@ -132,7 +132,7 @@ impl Agent {
         Usage { micros: times[count / 2], ..self.counts().each_since(before, count) }
     }
 
-    /// Waits until the agent has worked off what was sent to it.
+    /// Waits until the agent has processed all pending work.
     pub fn settle(&self) {
         let mut last = 0.0;
         wait_until("the agent is idle", || {
@@ -149,7 +149,7 @@ impl Drop for Agent {
     }
 }
 
-/// Says how many may be open now.
+/// Raises the open-file limit to the hard limit, and returns it.
 pub fn raise_open_files() -> u64 {
     let most = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("anybody may go up to the hard limit");
@@ -168,7 +168,7 @@ pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// One connection that is kept alive.
+/// A keep-alive connection.
 pub struct Connection(BufReader<TcpStream>);
 
 #[derive(Default)]
@@ -217,7 +217,7 @@ impl Connection {
         answer
     }
 
-    /// The same without keeping the body.
+    /// Reads a response and discards its body.
     pub fn skim(&mut self) -> Answer {
         let answer = self.head();
         let mut body = BufReader::with_capacity(answer.length.clamp(1, 1 << 18) as usize, self.0.by_ref().take(answer.length));

@@ -1,16 +1,16 @@
-//! One client does something large while another reads a key every 10 ms.
+//! One client sends a large request while another reads a key every 10 ms.
 
 use super::agent::{Agent, Usage, wait_until};
 use super::dimensions::{fill_keys, instance};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// What the large thing took.
+/// Cost of the large request.
 #[derive(Debug)]
 pub struct Disturbance {
     pub longest_wait: Duration,
     pub cost: Usage,
-    /// Bytes of one answer.
+    /// Response size in bytes.
     pub answer: u64,
 }
 
@@ -31,7 +31,7 @@ fn beside_a_reader(agent: &Agent, large: impl Fn() -> u64 + Sync) -> Disturbance
     Disturbance { longest_wait, cost, answer }
 }
 
-/// Deletes a prefix that somebody watches. The reader goes on for `afterwards`, while the rows are cleared.
+/// Deletes a watched prefix. The reader continues for `afterwards`, while the rows are freed.
 pub fn delete_prefix(keys: usize, afterwards: Duration) -> Disturbance {
     let agent = Agent::server();
     fill_keys(&agent, keys);
@@ -53,7 +53,7 @@ pub fn change_watched(instances: usize, watchers: usize, path: &str, at_client: 
     server.put_all(instances, |number| instance("web", number, 1));
     let client = at_client.then(|| Agent::client_of(&server));
     let agent = client.as_ref().unwrap_or(&server);
-    // A client agent has its copy before the watchers come.
+    // Fill the client agent's cache before the watchers start.
     let index = agent.connect().get(&format!("{path}?cached")).index;
     let from_copy = if at_client && path.contains("/health/") { "&cached" } else { "" };
     let open = std::sync::Mutex::new(agent.open_watchers(watchers, |_| format!("{path}?passing&index={index}{from_copy}")));
@@ -66,7 +66,7 @@ pub fn change_watched(instances: usize, watchers: usize, path: &str, at_client: 
     })
 }
 
-/// Asks a template that repeats the first group of `regexp` 3,000 times for a name of `bytes`.
+/// Queries a template that repeats the first group of `regexp` 3,000 times for a name of `bytes`.
 pub fn ask_template(regexp: &str, bytes: usize) -> Disturbance {
     let agent = Agent::server();
     let template = json!({"Type": "name_prefix_match", "Regexp": regexp});
@@ -75,7 +75,7 @@ pub fn ask_template(regexp: &str, bytes: usize) -> Disturbance {
     beside_a_reader(&agent, || agent.connect().call("GET", &format!("/v1/query/g{}/execute", "a".repeat(bytes)), "").length)
 }
 
-/// Two clients at once ask for `path` with a regular expression that needs 25 ms for each of `checks` outputs.
+/// Two clients concurrently request `path` with a regular expression that needs 25 ms for each of `checks` outputs.
 pub fn ask_slow_filter(checks: usize, path: &str) -> Disturbance {
     let agent = Agent::server();
     register_long_outputs(&agent, checks);
@@ -86,7 +86,7 @@ pub fn ask_slow_filter(checks: usize, path: &str) -> Disturbance {
     })
 }
 
-/// Instances of `web` at `agent`, each with a check whose output is 4,000 times `a` or `b`, without a pattern.
+/// Instances of `web` at `agent`, each with a check whose output is 4,000 times `a` or `b`, in no regular pattern.
 pub fn register_long_outputs(agent: &Agent, checks: usize) {
     let output: String = (0..4_000_u64).map(|n| if n.pow(3) % 1_009 % 2 == 0 { 'a' } else { 'b' }).collect();
     let service = |n| json!({"ID": format!("web{n}"), "Name": "web", "Check": {"TTL": "1h"}});
@@ -95,7 +95,7 @@ pub fn register_long_outputs(agent: &Agent, checks: usize) {
     wait_until("the catalog has them", || agent.connect().get("/v1/health/checks/web").length > 4_000 * checks as u64);
 }
 
-/// `path` ends where the selector of the output belongs. Different `number`s share no answer.
+/// `path` ends where the selector of the output belongs. Different `number`s share no result.
 pub fn slow_filter(path: &str, number: usize) -> String {
     format!("{path}Output%20matches%20%22%5Bab%5D*a%5Bab%5D%7B200%7Dc{number}%22")
 }

@@ -1,20 +1,19 @@
-//! The ways in which a cluster grows. Each fills a new agent, and then measures one small change.
+//! The dimensions in which a cluster grows. Each fills a new agent, then measures one small change.
 
 use super::agent::{Agent, Connection, Usage};
 use serde_json::{Value, json};
 
-/// One way to grow.
 pub struct Dimension {
     pub name: &'static str,
-    /// How many units 1x is.
+    /// Units at 1x.
     pub base: usize,
-    /// Starts a server with so many units.
+    /// Starts a server with the given number of units.
     fill: fn(usize) -> FilledServer,
 }
 
 struct FilledServer {
     server: Agent,
-    /// Bytes for each unit.
+    /// Bytes per unit.
     memory: f64,
     /// Makes the change with this number.
     change: Box<dyn FnMut(usize)>,
@@ -22,14 +21,14 @@ struct FilledServer {
 
 #[derive(Debug)]
 pub struct Growth {
-    /// Bytes for each unit.
+    /// Bytes per unit.
     pub memory: f64,
     pub change: Usage,
 }
 
 impl Dimension {
-    /// Servers with so many `units` take `turns` of so many `changes`. One after the other, their times would differ by
-    /// what the machine does meanwhile: up to a factor of two.
+    /// Interleaves the servers, in `turns` of `changes` each. Measured sequentially, their times would differ up to
+    /// twofold with the host's load.
     pub fn measure<const N: usize>(&self, units: [usize; N], turns: usize, changes: usize) -> [Growth; N] {
         let mut trials = units.map(|units| ((self.fill)(units), Vec::new()));
         for turn in 0..turns {
@@ -86,7 +85,7 @@ pub fn instance(service: &str, number: usize, port: usize) -> (String, Value) {
     )
 }
 
-/// Fills a server with `count` requests. A change is a further one.
+/// Fills a server with `count` requests. A change is one more request.
 fn of_requests(count: usize, fill: fn(usize) -> (String, Value), change: impl Fn(usize) -> (String, Value) + 'static) -> FilledServer {
     let server = Agent::server();
     let (memory, mut writer) = (memory_each(&server, count, || server.put_all(count, fill)), server.connect());
@@ -125,8 +124,8 @@ fn checks(count: usize) -> FilledServer {
     of_requests(count, |number| check(number, 0), move |n| check(n % count, n + 1))
 }
 
-/// Changes the instance with the tag `primary` of the service `s0`, and waits for the news at `reader`, who asks for
-/// its health with `params`. It keeps `needed` alive.
+/// Changes the instance of `s0` tagged `primary`, and waits until `reader`, which queries its health with `params`,
+/// sees the update. Keeps `needed` alive.
 fn watched_change(mut writer: Connection, mut reader: Connection, params: &str, needed: impl Sized + 'static) -> Box<dyn FnMut(usize)> {
     let path = format!("/v1/health/service/s0?{params}");
     let mut index = reader.get(&path).index;

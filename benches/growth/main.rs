@@ -1,7 +1,7 @@
 //! How memory and the cost of a change grow with a cluster, and what a large request costs a bystander.
 //!
 //! `cargo bench --bench growth` prints the tables of `docs/benchmarks.md`; with `-- churn` it watches an agent's memory
-//! for an hour instead. `tests/growth.rs` compares the counts of the same trials.
+//! for an hour instead. `tests/growth.rs` compares the counts of the same benchmarks.
 #![allow(clippy::disallowed_methods, reason = "real processes live on the real clock")]
 
 mod agent;
@@ -51,7 +51,7 @@ fn show(what: &str, Disturbance { longest_wait, cost: Usage { micros, rows, byte
     println!("| {what} | {} ms | {:.0} ms | {answer} B | {rows} | {bytes} |", longest_wait.as_millis(), micros / 1e3);
 }
 
-/// Keys, sessions, nodes and services with ever new names come and go, ten rounds a second.
+/// Creates and deletes keys, sessions, nodes and services with fresh names, ten rounds per second.
 fn churn() {
     let (agent, start) = (Agent::server(), Instant::now());
     let mut writer = agent.connect();

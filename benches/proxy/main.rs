@@ -1,5 +1,5 @@
-//! An agent's proxy beside HAProxy, which has to be installed: throughput, added delay, and an idle connection's
-//! memory.
+//! Compares the agent's proxy with HAProxy, which must be installed: throughput, added latency, and memory per idle
+//! connection.
 #![allow(clippy::disallowed_methods, reason = "real processes live on the real clock")]
 
 #[path = "../growth/agent.rs"]
@@ -44,7 +44,7 @@ fn main() {
         let (mut near, (mut far, _)) = (TcpStream::connect((HOST, 7004))?, quiet.accept()?);
         near.write_all(&[0; 20_000]).and_then(|()| far.read_exact(&mut [0; 20_000])).map(|()| (near, far))
     };
-    // Each takes two files, and an agent keeps some for itself.
+    // Each needs two descriptors, and the agent reserves some for itself.
     let count = (files.saturating_sub(4_200) / 2).min(10_000);
     let idle: Vec<_> = (0..count).map(open).collect::<std::io::Result<_>>().expect("the proxy takes them");
     println!("{} idle connections: {:.0} bytes each", idle.len(), (agent.memory() - before) / idle.len() as f64);
@@ -59,7 +59,7 @@ fn answer(mut stream: TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Round trips in a second, and their median in µs.
+/// Round trips per second, and their median in µs.
 fn talk(port: u16, connections: usize, bytes: usize) -> (f64, f64) {
     let end = Instant::now() + Duration::from_secs(1);
     let client = move || {

@@ -1,4 +1,4 @@
-//! An agent of our own: its folder, its configuration, its process.
+//! An agent under test: its directory, configuration and process.
 
 use super::Failure;
 use super::corpus::{AgentSpec, merged};
@@ -17,18 +17,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How much of its output a failure shows.
+/// How much of the agent's output a failure shows.
 const TAIL: usize = 3000;
 
-/// How long an agent that was asked to end may take before it is killed.
+/// Time an agent gets to shut down before it is killed.
 const MAX_END: Duration = Duration::from_secs(10);
 
-/// A folder of its own, removed with its owner.
+/// A temporary directory, removed on drop.
 #[derive(Debug)]
 pub struct Folder(PathBuf);
 
 impl Folder {
-    /// A new folder below cargo's folder for tests.
+    /// Creates a directory under cargo's temporary directory for tests.
     pub fn new(kind: &str) -> Folder {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let name = format!("{kind}-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -37,7 +37,6 @@ impl Folder {
         Folder(path)
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -45,7 +44,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What is left of it lies below the target folder and harms nobody.
+        // Leftovers under the target directory are harmless.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
@@ -76,12 +75,12 @@ impl Agent {
         Ok(agent)
     }
 
-    /// What the agent's cases may name.
+    /// The variables available to this agent's cases.
     pub fn variables(&self) -> &Variables {
         &self.variables
     }
 
-    /// Writes a file of the configuration folder, or removes it for `null`.
+    /// Writes a file of the configuration directory, or removes it for `null`.
     pub fn write(&self, name: &str, content: &Value) -> Result<(), Failure> {
         let path = self.folder.path().join("config").join(name);
         let done = match content {
@@ -92,18 +91,18 @@ impl Agent {
         done.map_err(|e| Failure::new(format!("{}: {e}", path.display())))
     }
 
-    /// Ends the process with `signal` and starts it again on the same data.
+    /// Stops the process with `signal` and starts it again on the same data.
     pub fn restart(&mut self, signal: Signal, patience: Patience) -> Result<(), Failure> {
         self.end(signal);
         self.run(patience)
     }
 
-    /// How the process ended, if it has.
+    /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.process.as_mut().and_then(|p| p.try_wait().expect("our own child"))
     }
 
-    /// The end of what the agent has printed.
+    /// The end of the agent's output.
     pub fn tail(&self) -> String {
         let text = fs::read(self.log()).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
         let start = text.char_indices().rev().nth(TAIL - 1).map_or(0, |(at, _)| at);
@@ -114,7 +113,7 @@ impl Agent {
         self.folder.path().join("log")
     }
 
-    /// Writes the generated configuration with the case's own laid upon it, and the case's files.
+    /// Writes the generated configuration merged with the case's own, and the case's files.
     fn configure(&mut self) -> Result<(), Failure> {
         fs::create_dir(self.folder.path().join("config")).map_err(|e| Failure::new(e.to_string()))?;
         let mut ports = Map::new();
@@ -160,7 +159,7 @@ impl Agent {
         let log = File::options().create(true).append(true).open(self.log()).map_err(unstarted)?;
         let mut command = Command::new(&self.binary);
         command.arg("agent").args(self.spec.dev().then_some("-dev")).arg("-config-dir").arg(self.folder.path().join("config"));
-        // What a killed agent leaves behind goes with our folder.
+        // A killed agent's temporary files are then removed with our directory.
         command.env("TMPDIR", self.folder.path());
         command.stdin(Stdio::null()).stdout(log.try_clone().map_err(unstarted)?).stderr(log).current_dir(self.folder.path());
         self.process = Some(command.spawn().map_err(unstarted)?);
@@ -177,7 +176,7 @@ impl Agent {
         Ok(())
     }
 
-    /// A leader is named and, unless the case does without, the agent's own health check passes.
+    /// There is a leader and, unless the case opts out, the agent's own health check passes.
     fn is_ready(&self) -> bool {
         let has_leader = self.document("/v1/status/leader").is_some_and(|leader| leader.as_str().is_some_and(|l| !l.is_empty()));
         let is_passing = |check: &Value| check["CheckID"] == "serfHealth" && check["Status"] == "passing";
@@ -198,7 +197,7 @@ impl Agent {
         serde_json::from_slice(&answer.body).ok()
     }
 
-    /// How the process ended, when a case has failed. One that is ending answers nothing any more, and is waited for.
+    /// The exit status after a failed case. An exiting agent no longer responds, so this waits for it.
     pub fn ended_meanwhile(&mut self) -> Option<ExitStatus> {
         let end = Instant::now() + MAX_END;
         let address = self.variables.text_of("http");
@@ -218,7 +217,7 @@ impl Agent {
             while process.try_wait().expect("our own child").is_none() && Instant::now() < end {
                 thread::sleep(Duration::from_millis(10));
             }
-            // Refused when the process has ended already, which is what we want.
+            // Fails if the process has already exited, which is fine.
             let _ = process.kill();
         }
         process.wait().expect("our own child");

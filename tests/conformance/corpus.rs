@@ -1,11 +1,10 @@
-//! The cases as they stand in the files. A malformed corpus is our own bug, so everything here panics with the file's
-//! name.
+//! The cases as stored in the files. A malformed corpus is our own bug, so everything here panics with the file's name.
 
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// One case: steps against an agent of a kind.
+/// One case: steps against one kind of agent.
 #[derive(Debug, Clone)]
 pub struct Case {
     /// `area/slug`, unique.
@@ -14,13 +13,13 @@ pub struct Case {
     pub why: String,
     /// The kind of agent it needs.
     pub agent: AgentSpec,
-    /// Played in order and judged.
+    /// Run in order and checked.
     pub steps: Vec<Value>,
-    /// Played afterwards whatever came of the steps, never judged.
+    /// Run afterwards regardless of the outcome, and never checked.
     pub cleanup: Vec<Value>,
 }
 
-/// What a case says about its agent, merged with what its file says.
+/// A case's agent settings, merged with those of its file.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AgentSpec(pub Map<String, Value>);
 
@@ -78,7 +77,7 @@ impl Case {
     }
 }
 
-/// `over` laid upon `under`: objects are merged key by key, anything else is replaced.
+/// Merges `over` into `under`: objects are merged key by key, anything else is replaced.
 pub fn merged(under: &Map<String, Value>, over: &Map<String, Value>) -> Map<String, Value> {
     let mut out = under.clone();
     for (key, value) in over {
@@ -91,7 +90,7 @@ pub fn merged(under: &Map<String, Value>, over: &Map<String, Value>) -> Map<Stri
     out
 }
 
-/// All cases of a folder, by file name and in the order of the file.
+/// All cases in a directory, by file name and then in file order.
 pub fn load(dir: &Path) -> Vec<Case> {
     let entries = std::fs::read_dir(dir).unwrap_or_else(|e| panic!("{}: {e}", dir.display()));
     let mut files: Vec<_> =

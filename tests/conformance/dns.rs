@@ -1,5 +1,5 @@
-//! A small DNS client (RFC 1035, EDNS of RFC 6891) that shows a reply as the corpus writes it. Its own codec on
-//! purpose: a fault of the library the agent uses would not show if the tests read replies with the same one.
+//! A small DNS client (RFC 1035, EDNS of RFC 6891) that decodes responses into the corpus format. It has its own codec:
+//! sharing the agent's library would hide that library's bugs.
 
 use super::Failure;
 use rand::RngExt;
@@ -24,7 +24,7 @@ const TYPES: [(&str, u16); 11] = [
 const OPT: u16 = 41;
 const RCODES: [&str; 6] = ["NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED"];
 
-/// Asks the question of a `dns` step and decodes the reply. `silence` bounds each of three attempts by UDP.
+/// Sends the query of a `dns` step and decodes the response. `silence` is the timeout of each of three UDP attempts.
 pub fn ask(address: &str, question: &Map<String, Value>, silence: Duration) -> Result<Value, Failure> {
     let id = rand::rng().random::<u16>();
     let message = encode_question(id, question)?;
@@ -113,7 +113,7 @@ fn encode_edns(out: &mut Vec<u8>, size: u16, options: &[Value]) -> Result<(), Fa
     Ok(())
 }
 
-/// Appends a name in the wire's form.
+/// Appends a name in wire format.
 pub fn encode_name(out: &mut Vec<u8>, name: &str) {
     for label in name.split('.').filter(|label| !label.is_empty()) {
         out.push(label.len() as u8);
@@ -181,7 +181,7 @@ pub fn first_question(message: &[u8]) -> Result<(String, usize), Failure> {
     Ok((name, reader.at))
 }
 
-/// A message as the corpus shows it.
+/// Decodes a message into the corpus format.
 pub fn decode(message: &[u8]) -> Result<Value, Failure> {
     let mut reader = Reader { message, at: 0 };
     let (id, flags, questions) = (reader.u16()?, reader.u16()?, reader.u16()?);

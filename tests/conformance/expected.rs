@@ -1,11 +1,11 @@
-//! The list of cases that may not pass yet.
+//! The list of cases that are expected to fail.
 
 use super::Failure;
 use libtest_mimic::Failed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The names in `expected-fail.txt`: one a line, `#` begins a comment.
+/// The names in `expected-fail.txt`: one per line, `#` begins a comment.
 #[derive(Debug, Default)]
 pub struct ExpectedFailures {
     times: BTreeMap<String, usize>,
@@ -32,7 +32,7 @@ impl ExpectedFailures {
         self.times.contains_key(name)
     }
 
-    /// What is wrong with the list itself: names no case has, names listed twice.
+    /// Errors in the list itself: unknown and duplicate names.
     pub fn faults<'a>(&self, cases: impl Iterator<Item = &'a str>) -> Vec<String> {
         let known: BTreeSet<&str> = cases.collect();
         let unknown = self.times.keys().filter(|n| !known.contains(n.as_str())).map(|n| format!("{n}: no case has this name"));
@@ -41,7 +41,7 @@ impl ExpectedFailures {
     }
 }
 
-/// A listed case is right to fail and wrong to pass.
+/// Inverts the result: a listed case must fail.
 pub fn judge(played: Result<(), Failure>) -> Result<(), Failed> {
     match played {
         Err(_) => Ok(()),

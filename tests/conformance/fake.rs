@@ -17,18 +17,17 @@ use std::time::Duration;
 /// The last index, and each key's index and value.
 type Entries = (u64, BTreeMap<String, (u64, String)>);
 
-/// What it keeps.
 struct Store {
     entries: Mutex<Entries>,
     changed: Condvar,
-    /// Reads that wait for a change.
+    /// Number of blocked reads.
     waiting: AtomicUsize,
     file: Option<PathBuf>,
     manner: String,
 }
 
-/// Runs until it is killed. `"fake"` in its configuration is `refuse` (ends at once), `mute` (never ready), `mortal`
-/// (ends when asked for `/die`) or nothing.
+/// Runs until it is killed. `"fake"` in its configuration is `refuse` (exits at once), `mute` (never ready), `mortal`
+/// (exits on a request for `/die`) or nothing.
 pub fn main() -> ExitCode {
     let directory = std::env::args().skip_while(|a| a != "-config-dir").nth(1).expect("-config-dir DIR");
     let config = std::fs::read(PathBuf::from(directory).join("agent.json")).expect("agent.json");

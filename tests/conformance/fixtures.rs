@@ -1,5 +1,5 @@
-//! What the agent under test talks to: an HTTP server whose paths can be given an answer, TCP ports that open and
-//! close, a DNS recursor.
+//! Servers that the agent under test talks to: an HTTP server with scriptable responses, TCP ports that open and close,
+//! a DNS recursor.
 
 use super::Failure;
 use super::{dns, http, ports};
@@ -52,7 +52,7 @@ impl Fixtures {
         self.recursor.to_string()
     }
 
-    /// Plays a `fixture` step. `name` is the port's, made unique for the case.
+    /// Runs a `fixture` step. `name` is the port's, made unique for the case.
     pub fn set(&self, fixture: &Map<String, Value>, unique: impl Fn(&str) -> String) -> Result<(), Failure> {
         let text = |key: &str| fixture.get(key).and_then(Value::as_str);
         if let Some(path) = text("http") {
@@ -109,8 +109,7 @@ fn with_final_dot(name: &str) -> String {
 fn serve_http(listener: &TcpListener, scene: &Arc<Mutex<Scene>>) {
     for stream in listener.incoming().map_while(Result::ok) {
         let scene = Arc::clone(scene);
-        // A connection that ends in the middle is the agent's business: a check that timed out, an agent that was
-        // killed.
+        // An aborted connection is not an error: a check timed out, or the agent was killed.
         thread::spawn(move || {
             let mut reader = BufReader::new(&stream);
             while let Ok(true) = serve_one(&mut reader, &scene) {}
@@ -118,7 +117,7 @@ fn serve_http(listener: &TcpListener, scene: &Arc<Mutex<Scene>>) {
     }
 }
 
-/// Answers one request; says whether the connection can carry another.
+/// Serves one request. Returns whether the connection can be reused.
 fn serve_one(reader: &mut BufReader<&TcpStream>, scene: &Mutex<Scene>) -> io::Result<bool> {
     let (start, headers) = http::read_head(reader)?;
     let has_body = ["content-length", "transfer-encoding"].iter().any(|name| http::header(&headers, name).is_some());
@@ -169,7 +168,7 @@ fn serve_names(socket: &UdpSocket, scene: &Mutex<Scene>) {
     let mut buffer = [0; 4096];
     while let Ok((length, peer)) = socket.recv_from(&mut buffer) {
         if let Some(reply) = recursor_reply(&buffer[..length], scene) {
-            // An agent that has gone away asks again or does not care.
+            // The agent retries, or has exited.
             let _ = socket.send_to(&reply, peer);
         }
     }

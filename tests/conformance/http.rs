@@ -1,4 +1,4 @@
-//! A small HTTP/1.1 client. It sends exactly what it is told to, which a full client would not: bad paths, odd headers.
+//! A small HTTP/1.1 client. Unlike a full client, it sends requests verbatim, including bad paths and odd headers.
 
 #[path = "secrets.rs"]
 pub mod secrets;
@@ -7,10 +7,9 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// Longest body read, far above what any agent answers to the corpus.
+/// Far above any response in the corpus.
 const MAX_BODY_BYTES: u64 = 64 << 20;
 
-/// One request.
 #[derive(Debug, Clone)]
 pub struct Request {
     /// The method, as sent.
@@ -21,14 +20,13 @@ pub struct Request {
     pub headers: Vec<(String, String)>,
     /// The body; `None` sends none.
     pub body: Option<Vec<u8>>,
-    /// The longest silence of the other side.
+    /// Read timeout.
     pub patience: Duration,
 }
 
-/// What came back.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Answer {
-    /// The status code.
     pub status: u16,
     /// Headers in the order they came.
     pub headers: Vec<(String, String)>,
@@ -46,7 +44,7 @@ impl Answer {
 }
 
 impl Request {
-    /// A GET with nothing to it.
+    /// A GET without extra headers or body.
     pub fn get(path: &str, patience: Duration) -> Request {
         Request { method: "GET".to_owned(), path: path.to_owned(), headers: Vec::new(), body: None, patience }
     }
@@ -63,7 +61,7 @@ impl Request {
     }
 }
 
-/// Sends one request on a connection of its own and reads the answer.
+/// Sends one request on a new connection and reads the response.
 pub fn call(address: &str, request: &Request) -> io::Result<Answer> {
     let start = Instant::now();
     let stream = TcpStream::connect(address)?;
@@ -92,13 +90,13 @@ pub fn call(address: &str, request: &Request) -> io::Result<Answer> {
     Ok(Answer { status, headers, body, took: start.elapsed() })
 }
 
-/// The gauge `name` in an answer of `/v1/agent/metrics`, whatever its prefix.
+/// The gauge `name` in a response from `/v1/agent/metrics`, whatever its prefix.
 pub fn gauge(metrics: &serde_json::Value, name: &str) -> Option<usize> {
     let named = |gauge: &&serde_json::Value| gauge["Name"].as_str().is_some_and(|full| full.ends_with(&format!(".{name}")));
     Some(metrics["Gauges"].as_array()?.iter().find(named)?["Value"].as_f64()? as usize)
 }
 
-/// A server that refuses a body may close before all of it is sent: its answer is there already.
+/// A server that rejects a body may respond and close before all of it is sent.
 fn send_body(mut stream: &TcpStream, body: &[u8]) -> io::Result<()> {
     match stream.write_all(body) {
         Err(e) if matches!(e.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => Ok(()),

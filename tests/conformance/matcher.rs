@@ -1,4 +1,4 @@
-//! Compares what came with what a case expects. Every function returns the differences: none when it matches.
+//! Compares a result with a case's expectation. Every function returns the differences: none on a match.
 
 use super::variables::Variables;
 use base64::Engine;
@@ -10,10 +10,10 @@ const UUID: &str = "^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12
 const TIME: &str = r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$";
 const DURATION: &str = r"^(-?(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+|0)$";
 
-/// What is looked at: a value, or nothing where there is no such key or header.
+/// The value under test; `None` if the key or header is missing.
 pub type Sight<'a> = Option<&'a Value>;
 
-/// The differences between `want` and `got`, each beginning with its place `at`.
+/// The differences between `want` and `got`, each beginning with its path `at`.
 ///
 /// # Panics
 /// On a matcher that does not exist: that is a bug of the corpus.
@@ -158,7 +158,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// Each of `wanted` must find an item of its own: a matching of a bipartite graph, by augmenting paths.
+    /// Matches each of `wanted` to a distinct item: bipartite matching by augmenting paths.
     fn by_different_items(&self, wanted: &[Value], list: &[Value]) -> Vec<String> {
         let fits: Vec<Vec<usize>> = wanted.iter().map(|w| (0..list.len()).filter(|i| self.matches(w, Some(&list[*i]))).collect()).collect();
         let mut owner = vec![None; list.len()];
@@ -265,7 +265,7 @@ fn equal(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// The corpus's expressions: `.` takes any character, and a final `$` also stands before a last line's end.
+/// The corpus's regex dialect: `.` matches any character, and a final `$` also matches before a trailing newline.
 fn searched(expression: &str) -> String {
     match expression.strip_suffix('$') {
         Some(start) if !start.ends_with('\\') => format!("(?s){start}\\n?$"),

@@ -1,4 +1,4 @@
-//! The runner: corpus and list of expected failures in, trials out.
+//! The runner: turns the corpus and the list of expected failures into tests.
 
 mod agent;
 mod corpus;
@@ -26,15 +26,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// Agents at work at a time unless `--test-threads` says otherwise: cases wait more than they compute.
+/// Concurrent agents, unless `--test-threads` is given. Cases mostly wait.
 const AGENTS_AT_A_TIME: usize = 4;
 
-/// Why a case, or a step of it, did not come out as expected: the text for whoever reads the run.
+/// The message of a failed case or step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure(pub String);
 
 impl Failure {
-    /// A failure with this text.
     pub fn new(text: impl Into<String>) -> Failure {
         Failure(text.into())
     }
@@ -66,7 +65,8 @@ pub fn main() -> ExitCode {
     conclusion.exit_code()
 }
 
-/// The binary under test: ours, unless `CONFORMANCE_AGENT` names another (a peer's, to see that the corpus is right).
+/// The binary under test: ours, unless `CONFORMANCE_AGENT` names another (another implementation, to validate the
+/// corpus).
 fn binary() -> PathBuf {
     std::env::var_os("CONFORMANCE_AGENT").map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_muster")), PathBuf::from)
 }

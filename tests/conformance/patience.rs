@@ -1,19 +1,19 @@
-//! How long a case may take.
+//! Timeouts of a case.
 
 use std::time::Duration;
 
-/// Whose times count: those the case asks for, or short ones for a case that is expected to fail anyway.
+/// Which timeouts apply: the case's own, or short ones for a case that is expected to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
-    /// As the case says.
+    /// The case's own timeouts.
     Full,
-    /// Bounds are cut, so that a few hundred listed cases fail in seconds. Sleeps are played in full: they are part of
-    /// what a case means.
+    /// Timeouts are shortened, so that a few hundred listed cases fail in seconds. Sleeps are not: they are part of a
+    /// case's meaning.
     Short,
 }
 
 impl Patience {
-    /// Short, unless `CONFORMANCE_PATIENCE=full` asks whether a listed case would pass with all its time.
+    /// Short, unless `CONFORMANCE_PATIENCE=full` is set.
     pub fn of_a_listed_case() -> Patience {
         match std::env::var("CONFORMANCE_PATIENCE").as_deref() {
             Ok("full") => Patience::Full,
@@ -21,7 +21,7 @@ impl Patience {
         }
     }
 
-    /// The time within which a step is tried again.
+    /// How long a step is retried.
     pub fn until(self, asked: Duration) -> Duration {
         self.at_most(asked, Duration::from_millis(600))
     }
@@ -31,7 +31,7 @@ impl Patience {
         self.at_most(asked, Duration::from_secs(2))
     }
 
-    /// The silence after which a request is given up.
+    /// The read timeout of a request.
     pub fn request(self, asked: Duration) -> Duration {
         self.at_most(asked, Duration::from_secs(5))
     }

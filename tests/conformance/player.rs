@@ -1,4 +1,4 @@
-//! Plays one case against one agent.
+//! Runs one case against one agent.
 
 use super::Failure;
 use super::agent::{Agent, Folder};
@@ -17,13 +17,13 @@ use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// What is judged of a DNS reply.
+/// The checked parts of a DNS response.
 const DNS_PARTS: [&str; 11] = ["rcode", "aa", "tc", "ra", "rd", "question", "answer", "authority", "additional", "edns", "size"];
 
 /// How many differences a failure shows.
 const SHOWN: usize = 12;
 
-/// One play of a case.
+/// One run of a case.
 pub struct Player<'a> {
     case: &'a Case,
     agent: &'a mut Agent,
@@ -34,18 +34,17 @@ pub struct Player<'a> {
     folder: Folder,
 }
 
-/// What a step brought back, to be judged.
+/// The result of a step.
 enum Outcome {
-    /// An HTTP answer to the request named.
+    /// The request's description and its HTTP response.
     Http(String, Answer),
-    /// A DNS reply to the question named.
+    /// The query's description and its DNS response.
     Dns(String, Value),
-    /// The requests seen at the path named.
+    /// A path and the requests received at it.
     Requests(String, Value),
 }
 
 impl<'a> Player<'a> {
-    /// Ready to play.
     pub fn new(case: &'a Case, agent: &'a mut Agent, fixtures: &'a Fixtures, patience: Patience) -> Player<'a> {
         let (mut variables, folder) = (agent.variables().clone(), Folder::new("case"));
         variables.set("u", six_hex_digits());
@@ -53,7 +52,7 @@ impl<'a> Player<'a> {
         Player { case, agent, fixtures, patience, variables, background: BTreeMap::new(), folder }
     }
 
-    /// Plays the steps, then the cleanup. The failure names the step.
+    /// Runs the steps, then the cleanup. The failure names the step.
     pub fn play(mut self) -> Result<(), Failure> {
         let (steps, cleanup) = (&self.case.steps, &self.case.cleanup);
         let played = self.play_all(steps, "step ");
@@ -107,7 +106,7 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
-    /// Tries a step until it matches or its time is over.
+    /// Retries a step until it matches or times out.
     fn retry(&mut self, step: &Step) -> Result<(), Failure> {
         let end = Instant::now() + step.until;
         loop {
@@ -145,7 +144,7 @@ impl<'a> Player<'a> {
         self.background.insert(id.to_owned(), call);
         let has_arrived = || {
             let Some(waiting) = self.agent.blocking_queries() else {
-                // A peer's agent has no such gauge.
+                // Other implementations have no such gauge.
                 thread::sleep(Duration::from_millis(150));
                 return true;
             };
@@ -251,7 +250,7 @@ impl<'a> Player<'a> {
     }
 }
 
-/// Whether `condition` comes to hold within `timeout`.
+/// Whether `condition` becomes true within `timeout`.
 fn holds_within(timeout: Duration, condition: impl Fn() -> bool) -> bool {
     let end = Instant::now() + timeout;
     while !condition() {

@@ -1,4 +1,4 @@
-//! Agents by their kind. An agent plays one case at a time; equal cases share agents, one after the other.
+//! A pool of agents by kind. An agent runs one case at a time, and is reused by cases with the same settings.
 
 use super::Failure;
 use super::agent::Agent;
@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Starts agents as cases need them, at most one for each case played at the same time, and keeps the shared ones for
-/// the next case.
+/// Starts agents on demand, at most one per concurrent case, and keeps the shared ones for reuse.
 #[derive(Debug)]
 pub struct Pool {
     binary: PathBuf,
@@ -23,18 +22,16 @@ pub struct Pool {
 #[derive(Debug, Default)]
 struct Shelf {
     idle: Vec<Agent>,
-    /// Why this kind does not start, and the patience it was tried with: known, so that not every case has to wait for
-    /// it again.
+    /// Why this kind fails to start, and with which timeouts. Cached, so that later cases fail fast.
     unstartable: Option<(Patience, Failure)>,
 }
 
 impl Pool {
-    /// No agents yet.
     pub fn new(binary: PathBuf) -> Pool {
         Pool { binary, fixtures: Arc::new(Fixtures::open()), shelves: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Plays a case against an agent of its kind.
+    /// Runs a case against an agent of its kind.
     pub fn play(&self, case: &Case, patience: Patience) -> Result<(), Failure> {
         let shared = (!case.wants_its_own_agent()).then(|| case.agent.key());
         let mut agent = self.take(&case.agent, shared.as_deref(), patience)?;
@@ -50,7 +47,7 @@ impl Pool {
         played
     }
 
-    /// Ends all agents.
+    /// Stops all agents.
     pub fn close(&self) {
         self.shelves().clear();
     }

@@ -7,13 +7,12 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Mutex;
 
-/// Below the range the kernel takes for outgoing connections, so that none of those can sit on a port between our look
-/// and its use.
+/// Below the ephemeral range, so that no outgoing connection can take a port between our check and its use.
 const RANGE: std::ops::Range<u16> = 20_000..32_000;
 
 static TAKEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
-/// A port on which nobody listens, TCP or UDP, and which this process has not given out before.
+/// A port that is free for TCP and UDP, and that this process has not handed out before.
 pub fn free_port() -> Result<u16, Failure> {
     let mut taken = TAKEN.lock().expect("nobody panics with the lock");
     for _ in 0..1000 {
@@ -32,7 +31,7 @@ pub fn free_port() -> Result<u16, Failure> {
 }
 
 /// Closes a port for good. Dropping the listener is not enough: an agent that another case starts at that moment holds
-/// a copy of it until it is executed.
+/// a copy of it until its `exec`.
 pub fn close(listener: TcpListener) {
     shutdown(&listener, Shutdown::Both).expect("a socket that listens");
 }

@@ -1,4 +1,4 @@
-//! The secrets of all tokens that any test has sent or received. When an agent ends, its log is searched for them.
+//! The secrets of all tokens that any test has sent or received. When an agent exits, its log is searched for them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,7 +30,7 @@ pub fn assert_absent(what: &str, output: &[u8]) {
     assert!(shown.is_none(), "{what} shows the secret {shown:?}");
 }
 
-/// The same for the log of an agent that has ended.
+/// Fails if the log of an exited agent contains a secret.
 pub fn search_log(log: &Path) {
     if !std::thread::panicking() {
         assert_absent(&log.display().to_string(), &std::fs::read(log).unwrap_or_default());

@@ -1,5 +1,5 @@
-//! The runner's own tests, played against the scripted agent of [`fake`](super::fake): a runner that passes everything,
-//! or waits for ever, is worse than none.
+//! The runner's own tests, run against the scripted agent of [`fake`](super::fake): a runner that passes everything, or
+//! waits for ever, is worse than none.
 
 use super::Failure;
 use super::corpus::{AgentSpec, Case};

@@ -1,4 +1,4 @@
-//! The steps of a case, parsed: what one of them does.
+//! The parsed steps of a case.
 
 use super::Failure;
 use super::http::Request;
@@ -13,31 +13,27 @@ use std::time::Duration;
 /// What a step does, its variables already replaced.
 #[derive(Debug, Clone)]
 pub enum Action {
-    /// Wait for so long.
     Sleep(Duration),
     /// Sets variables.
     Set(Map<String, Value>),
-    /// Changes what a fixture answers.
+    /// Changes a fixture's responses.
     Fixture(Map<String, Value>),
-    /// Looks at the requests the fixture server has seen at a path.
+    /// Reads the requests that the fixture server has received at a path.
     Requests(String),
-    /// Writes a file of the case's folder.
+    /// Writes a file in the case's directory.
     Write {
-        /// The file's name.
         name: String,
-        /// What is written.
         content: String,
     },
     /// Writes or removes a file of the agent's configuration.
     ConfigFile {
-        /// The file's name.
         name: String,
         /// What is written; `null` removes the file.
         content: Value,
     },
-    /// Ends the agent with a signal and starts it again.
+    /// Stops the agent with a signal and starts it again.
     Restart(Signal),
-    /// Asks one DNS question.
+    /// Sends one DNS query.
     Dns(Map<String, Value>),
     /// Waits for a background request.
     Join {
@@ -46,34 +42,32 @@ pub enum Action {
         /// How long it may take from now on.
         within: Duration,
     },
-    /// Sees that a background request has not returned.
+    /// Asserts that a background request has not returned.
     Pending(String),
-    /// Starts a request and goes on.
+    /// Starts a request without waiting for it.
     Background {
         /// The request's name.
         id: String,
-        /// The request.
         request: Request,
     },
     /// One HTTP request.
     Http(Request),
 }
 
-/// A step: what it does and what is judged and saved.
+/// An action, with its expectations and the values to save.
 #[derive(Debug, Clone)]
 pub struct Step {
-    /// What it does.
     pub action: Action,
     /// What its result must match.
     pub expect: Map<String, Value>,
     /// Variables to save and where from.
     pub save: Map<String, Value>,
-    /// How long it is tried again.
+    /// How long the step is retried.
     pub until: Duration,
 }
 
 impl Step {
-    /// Parses a step, replacing its variables by what they are now.
+    /// Parses a step, substituting the current values of its variables.
     pub fn parse(raw: &Map<String, Value>, variables: &mut Variables, patience: Patience) -> Result<Step, Failure> {
         let save = raw.get("save").and_then(Value::as_object).cloned().unwrap_or_default();
         let judged = raw.iter().filter(|(key, _)| *key != "save").map(|(key, value)| (key.clone(), value.clone())).collect();

@@ -1,4 +1,4 @@
-//! `${name}` in strings: values saved by earlier steps, and some that are drawn when they are first named.
+//! `${name}` in strings: values saved by earlier steps, and some that are generated on first use.
 
 use super::Failure;
 use super::fixtures::Fixtures;
@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The variables of one play of a case.
+/// The variables of one run of a case.
 #[derive(Debug, Clone)]
 pub struct Variables {
     values: BTreeMap<String, Value>,
@@ -16,7 +16,7 @@ pub struct Variables {
 }
 
 impl Variables {
-    /// No variables but those drawn on demand.
+    /// Starts with only the variables that are generated on demand.
     pub fn new(fixtures: Arc<Fixtures>) -> Variables {
         Variables { values: BTreeMap::new(), bodies: BTreeMap::new(), fixtures }
     }
@@ -46,7 +46,7 @@ impl Variables {
         self.bodies.get(name).cloned().ok_or_else(|| Failure::new(format!("no body was saved as {name:?}")))
     }
 
-    /// `value` with every variable in it replaced, in keys too, and every `{"$repeat": N, "item": ..}` written out.
+    /// `value` with every variable in it replaced, in keys too, and every `{"$repeat": N, "item": ..}` expanded.
     pub fn substitute(&mut self, value: &Value) -> Result<Value, Failure> {
         match value {
             Value::String(text) => match whole(text) {
@@ -67,7 +67,7 @@ impl Variables {
         map.iter().map(|(key, value)| Ok((self.substitute_text(key)?, self.substitute(value)?))).collect()
     }
 
-    /// `text` with every variable in it written out.
+    /// `text` with every variable in it substituted.
     pub fn substitute_text(&mut self, text: &str) -> Result<String, Failure> {
         let (mut out, mut rest) = (String::with_capacity(text.len()), text);
         while let Some(start) = rest.find("${") {
@@ -80,7 +80,7 @@ impl Variables {
         Ok(out)
     }
 
-    /// The items have a scope of their own: what is drawn in one is not seen by the next.
+    /// Each item has its own scope for generated variables.
     fn repeated(&mut self, times: u64, item: &Value) -> Result<Value, Failure> {
         let one = |i| {
             let mut scope = self.clone();
@@ -124,7 +124,7 @@ impl Variables {
     }
 }
 
-/// Six hex digits, for names that must not meet those of another case.
+/// Six hex digits, for names that must not collide with those of another case.
 pub fn six_hex_digits() -> String {
     format!("{:06x}", rand::rng().random_range(0..1u32 << 24))
 }

@@ -1,4 +1,4 @@
-//! Anti-entropy, whose agent changes and whose catalog answers at random.
+//! Anti-entropy, with random local changes and random catalog responses.
 
 use super::specimen::Specimen;
 use muster::logic::antientropy::{AntiEntropy, FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, node_spec};

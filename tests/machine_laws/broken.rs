@@ -1,10 +1,10 @@
-//! Each law, broken on purpose, is caught: a harness that passes everything proves nothing.
+//! Each law is violated on purpose, to prove that the harness detects it.
 
 use super::laws::obeys;
 use super::retry::{Broken, Fault};
 use std::panic::catch_unwind;
 
-/// Asserts that the fault is caught and that the law said to be broken is the right one.
+/// Asserts that the fault is detected as a violation of `law`.
 fn is_caught(fault: Fault, law: &str) {
     let panic = catch_unwind(|| obeys(&Broken(fault))).expect_err("the laws let the fault pass");
     let said = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A leader's watch: timers set, renewed, restored, found due, ended or not, at random.
+//! The leader's expiry timers: set, renewed, restored and expired at random.
 
 use super::specimen::Specimen;
 use muster::logic::expiry::{ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, TimerRows, TimerSnapshot};
@@ -9,7 +9,7 @@ use proptest::prelude::{BoxedStrategy, Strategy, prop_oneof};
 use proptest::sample::select;
 use std::time::Duration;
 
-/// A watch over a handful of timers.
+/// Tracks a handful of timers.
 pub struct OfExpiry;
 
 impl Specimen for OfExpiry {

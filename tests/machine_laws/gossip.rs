@@ -1,4 +1,4 @@
-//! Gossip, given datagrams, streams and requests of every kind, true and false.
+//! Gossip, given datagrams, streams and requests of every kind, valid and invalid.
 
 use super::specimen::Specimen;
 use bytes::Bytes;
@@ -21,10 +21,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Few names, so that claims meet the members they are about. The machine is the first.
+/// Few names, so that updates often concern known members. The first is the machine's own.
 const NAMES: [&str; 5] = ["n0", "n1", "n2", "n3", "n4"];
 
-/// A gossip machine of the LAN profile in a pool of five that do not exist.
+/// A gossip machine with the LAN profile, in a pool of five fake members.
 pub struct OfGossip;
 
 impl Specimen for OfGossip {
@@ -126,7 +126,7 @@ fn times() -> impl Strategy<Value = u64> {
     prop_oneof![8 => 0..30u64, 1 => any::<u64>()]
 }
 
-/// It says that it comes after some of the others, if it is told its time.
+/// An event with causal references to up to three earlier timestamps.
 fn user_event(at: u64, id: u128, length: usize) -> UserEvent {
     let after = (1..=3).filter_map(|back| Some((at.checked_sub(back)?, id as u32 % 4))).collect();
     UserEvent { id: id << 96 | id, at, name: "deploy".to_owned(), payload: vec![7; length].into(), scope: Scope::default(), after }
@@ -143,7 +143,7 @@ fn saying() -> impl Strategy<Value = RelayedReply> {
     (0..4u128, names(), words).prop_map(|(question, by, word)| RelayedReply { question, by, word })
 }
 
-/// What the agent itself fires, asks and says.
+/// The local agent's events, queries and responses.
 fn public() -> BoxedStrategy<Vec<GossipInput>> {
     let ask = |id: u128, until: u8| {
         let patience = Some(Duration::from_secs(3));
@@ -239,7 +239,7 @@ fn stream_event() -> impl Strategy<Value = StreamEvent> {
     ]
 }
 
-/// A stream somebody opens to us. The driver gives every stream a number of its own.
+/// An inbound stream. The driver gives every stream a unique number.
 fn stream() -> BoxedStrategy<Vec<GossipInput>> {
     (any::<u64>(), vec(stream_event(), 0..5))
         .prop_map(|(number, events)| {
@@ -250,7 +250,7 @@ fn stream() -> BoxedStrategy<Vec<GossipInput>> {
         .boxed()
 }
 
-/// Something on one of the streams the machine has dialled, or may dial later.
+/// An input on a stream that the machine has dialled, or may dial later.
 fn dialed() -> impl Strategy<Value = GossipInput> {
     let event = prop_oneof![2 => Just(StreamEvent::Opened), 3 => stream_event()];
     (1..8u64, event).prop_map(|(number, event)| GossipInput::Stream { id: StreamId::Dialed(number), event })

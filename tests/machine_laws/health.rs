@@ -1,4 +1,4 @@
-//! The checks of an agent, registered, run, told and forgotten at random.
+//! An agent's checks: registered, run, updated and removed at random.
 
 use super::specimen::Specimen;
 use muster::health::{CheckResult, Checks, HealthInput, HealthOutput, HealthSetup, RunNumber};

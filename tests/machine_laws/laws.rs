@@ -1,4 +1,4 @@
-//! The laws, and one function that tries them all on random lives.
+//! The laws, and one function that checks them all on random input sequences ("lives").
 
 use super::specimen::{Happening, Life, Specimen, lives};
 use muster::model::{Deadline, Instant, Machine};
@@ -11,23 +11,23 @@ use std::time::Duration;
 /// Outputs of one call beyond which a machine counts as never drained.
 const MAX_OUTPUTS: usize = 100_000;
 
-/// Calls at one instant beyond which a machine's deadline counts as standing still.
+/// Calls at one instant beyond which a machine's deadline counts as stuck.
 const MAX_CALLS_AT_ONE_INSTANT: usize = 1000;
 
-/// Lives on which the machine must be seen to refuse an undrained driver.
+/// Lives in which the machine must be seen to panic when its outputs are not drained.
 const REFUSALS: u32 = 3;
 
-/// Random lives tried for each machine.
+/// Random lives per machine.
 const LIVES: u32 = 64;
 
-/// Tries every law on random lives of the specimen. Panics with the law broken and the shortest life found that breaks
-/// it.
+/// Checks every law on random lives of the specimen. Panics with the violated law and the shortest counterexample
+/// found.
 pub fn obeys<S: Specimen>(specimen: &S) {
     let refused = Cell::new(0);
     let config = Config { cases: LIVES, failure_persistence: None, max_shrink_iters: 5000, ..Config::default() };
     let tried = TestRunner::new(config).run(&lives(specimen), |life| {
         laws_of(specimen, &life)?;
-        // Each refusal is a panic that prints itself: a few are enough.
+        // Each refusal prints a panic, so a few are enough.
         if refused.get() < REFUSALS && refuses_an_undrained_driver(specimen, &life)? == Refusal::Seen {
             refused.set(refused.get() + 1);
         }
@@ -59,21 +59,21 @@ fn same<T: PartialEq + Debug>(law: &str, expected: &[T], seen: &[T]) -> Result<(
     }
 }
 
-/// What is seen of a machine from outside.
+/// A machine's observable behaviour.
 #[derive(Debug, PartialEq)]
 enum Said<O> {
     Output(O),
     Deadline(Option<Deadline>),
 }
 
-/// How a driver goes about its work. Each must see the same decisions.
+/// The driver's calling pattern. All patterns must yield the same outputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Manner {
-    /// One call for each happening.
+    /// One call per event.
     Plain,
-    /// Asks for the deadline again and again.
+    /// Polls the deadline repeatedly.
     PollingOften,
-    /// Calls for timeouts that are not due, before and after everything.
+    /// Handles timeouts that are not due, before and after every event.
     WakingEarly,
 }
 
@@ -90,7 +90,7 @@ impl<S: Specimen> Driver<S> {
         Driver { machine: specimen.build(seed, now), now, manner, heard: Vec::new() }
     }
 
-    /// Lives a whole life and keeps everything heard.
+    /// Runs a whole life and records all outputs.
     fn live(specimen: &S, life: &Life<S::Input>, manner: Manner) -> Result<Driver<S>, TestCaseError> {
         let mut driver = Driver::new(specimen, life.seed, manner);
         driver.settle()?;
@@ -118,7 +118,7 @@ impl<S: Specimen> Driver<S> {
         Ok(())
     }
 
-    /// Handles what is due until nothing is.
+    /// Handles timeouts until none is due.
     fn wake(&mut self) -> Result<(), TestCaseError> {
         for _ in 0..MAX_CALLS_AT_ONE_INSTANT {
             self.machine.handle_timeout(self.now);
@@ -170,17 +170,16 @@ impl<S: Specimen> Driver<S> {
     }
 }
 
-/// Whether a life gave the occasion to refuse.
+/// Whether a life exercised the check for undrained outputs.
 #[derive(Debug, PartialEq, Eq)]
 enum Refusal {
-    /// The machine spoke, was not drained, and panicked.
+    /// The machine had output, was not drained, and panicked.
     Seen,
-    /// It never spoke.
+    /// It never produced output.
     NoOccasion,
 }
 
-/// At the first input of the life that makes the machine speak, leaves the outputs where they are and gives the input
-/// again.
+/// At the first input that produces output, leaves the output undrained and repeats the input.
 fn refuses_an_undrained_driver<S: Specimen>(specimen: &S, life: &Life<S::Input>) -> Result<Refusal, TestCaseError> {
     let mut inputs = Vec::new();
     for happening in &life.happenings {
@@ -192,7 +191,7 @@ fn refuses_an_undrained_driver<S: Specimen>(specimen: &S, life: &Life<S::Input>)
         if !Driver::told(specimen, life.seed, &inputs[..told])?.speaks_on(input) {
             continue;
         }
-        // Seeing that an output waits takes it, so another machine with the same past is given the inputs unseen.
+        // Polling consumes the output, so replay the inputs on a second machine without polling.
         let mut machine = Driver::told(specimen, life.seed, &inputs[..told])?;
         machine.machine.handle(machine.now, (*input).clone());
         let again = catch_unwind(AssertUnwindSafe(|| machine.machine.handle(machine.now, (*input).clone())));

@@ -1,4 +1,4 @@
-//! A machine joins by one `Specimen` and one test here.
+//! To add a machine, write one `Specimen` and one test here.
 
 mod antientropy;
 mod broken;

@@ -1,4 +1,4 @@
-//! A registrar: containers that come and go, answers to questions that were asked or not, a stream that breaks.
+//! A registrar, with containers that start and stop, solicited and unsolicited responses, and a broken event stream.
 
 use super::specimen::Specimen;
 use muster::config::{ContainerRules, DeregisterMode};
@@ -46,7 +46,7 @@ impl Specimen for OfRegistrar {
         let applied = select(vec![Ok(vec![]), Ok(vec![("web".to_owned(), "full".to_owned())]), Err("gone".to_owned())]);
         let connected = select(vec![RegistrarInput::Connected, RegistrarInput::Connected, RegistrarInput::Disconnected]);
         let started = name().prop_map(|name| {
-            // A life in which the first questions are answered.
+            // A life in which the first requests get responses.
             let running = vec![ListedContainer::new(name.clone())];
             let compared = RegistrarInput::Compared { round: 1, found: Some((running, RegisteredServices::default())) };
             let inspected = RegistrarInput::Inspected { container: name.clone(), look: 2, found: Ok(described(&name, 3).map(Box::new)) };
@@ -71,7 +71,7 @@ fn owned((key, value): (&str, &str)) -> (String, String) {
     (key.to_owned(), value.to_owned())
 }
 
-/// A container that is gone, has failed, runs, or is paused. All ask for the same ID.
+/// A container that is gone, has failed, runs, or is paused. All request the same ID.
 fn described(id: &str, state: u8) -> Option<Container> {
     let state = match state {
         1 => return None,

@@ -1,5 +1,5 @@
-//! A small machine to prove the laws on: it sends a request until it is answered, waiting longer each time. It can be
-//! built with a fault, one for each law.
+//! A small machine for testing the laws: it retries a request with backoff until it gets a response. It can be built
+//! with one fault for each law.
 
 use super::specimen::Specimen;
 use muster::model::{Deadline, Instant, Machine};
@@ -9,28 +9,27 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What is wrong with the machine.
+/// The injected bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It keeps the laws.
+    /// It obeys the laws.
     None,
     /// Acts on timeouts that are not due.
     ActsEarly,
-    /// Asking for the deadline moves it.
+    /// Polling the deadline moves it.
     MovesWhenPolled,
-    /// Draws from the process instead of its seed.
+    /// Uses ambient randomness instead of its seed.
     DrawsAmbiently,
-    /// Takes inputs although outputs are waiting.
+    /// Accepts inputs while outputs are pending.
     TakesUndrained,
     /// A handled timeout stays due.
     StandsStill,
-    /// Says `None` and then says more.
+    /// Returns more output after `None`.
     SpeaksAfterNone,
-    /// Breaks a law of its own.
+    /// Violates its own invariant.
     OutgrowsItself,
 }
 
-/// What can happen.
 #[derive(Debug, Clone)]
 pub enum Input {
     /// Send this request from now on.
@@ -39,7 +38,7 @@ pub enum Input {
     Answered(u8),
 }
 
-/// Requests waiting for an answer.
+/// Requests awaiting a response.
 #[derive(Debug)]
 pub struct Retry {
     fault: Fault,

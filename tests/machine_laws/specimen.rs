@@ -6,43 +6,39 @@ use proptest::strategy::LazyJust;
 use std::fmt::Debug;
 use std::time::Duration;
 
-/// A kind of machine and how to provoke it.
+/// A kind of machine, and a generator of its inputs.
 pub trait Specimen {
-    /// What it takes.
     type Input: Clone + Debug + 'static;
-    /// What it decides.
     type Output: PartialEq + Debug;
-    /// The machine.
     type Machine: Machine<Input = Self::Input, Output = Self::Output>;
 
     /// A new machine; the same one for the same seed.
     fn build(&self, seed: u64, now: Instant) -> Self::Machine;
 
-    /// Any inputs it may be given, sensible or not: one, or a few that belong together. Only what the machine's own
-    /// rules for its driver forbid is left out.
+    /// Arbitrary inputs, sensible or not: one, or a few that belong together. Only those that the driver's contract
+    /// forbids are excluded.
     fn inputs(&self) -> BoxedStrategy<Vec<Self::Input>>;
 
-    /// The longest time worth letting pass between two inputs.
+    /// The longest useful gap between two inputs.
     fn longest_pause(&self) -> Duration;
 }
 
-/// One thing that happens to a machine.
+/// One event in a life.
 #[derive(Debug, Clone)]
 pub enum Happening<I> {
-    /// Time passes, without the deadlines on the way: a driver that slept too long.
+    /// Time passes without handling deadlines, as with a driver that overslept.
     Pause(Duration),
     /// Time passes up to the next deadline, which is then handled.
     Due,
-    /// The driver calls for timeouts whether or not one is due.
+    /// The driver handles timeouts whether or not one is due.
     Wake,
-    /// An input comes.
     Input(I),
 }
 
-/// A life of a machine: its seed, and what happens to it.
+/// One test case: a machine's seed and its events.
 #[derive(Debug, Clone)]
 pub struct Life<I> {
-    /// Decides the machine's own draws.
+    /// Seeds the machine's own randomness.
     pub seed: u64,
     /// In order.
     pub happenings: Vec<Happening<I>>,

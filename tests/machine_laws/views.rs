@@ -1,4 +1,4 @@
-//! An agent's views, wanted by readers and told of by servers that may say anything.
+//! An agent's views, with random readers and arbitrary server responses.
 
 use super::specimen::Specimen;
 use muster::logic::query::{Query, RowFilter};
@@ -12,7 +12,7 @@ use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_oneof};
 use proptest::sample::select;
 use std::time::Duration;
 
-/// Views of few services with room for fewer, whose fetches are bounded in every other life.
+/// Views of a few services with a smaller capacity. Fetches are limited in every other life.
 pub struct OfViews;
 
 impl Specimen for OfViews {

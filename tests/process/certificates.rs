@@ -1,4 +1,4 @@
-//! TLS with certificates of `muster tls`: turned on in a running cluster, and asked for by clients.
+//! TLS with certificates from `muster tls`: enabled in a running cluster, and required of clients.
 
 use super::{Agent, LONG, Site, eventually, muster, text};
 use crate::http::{self, Request};
@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-/// Certificates of one authority in the folder of a test.
+/// Certificates of one CA in a test's directory.
 struct Certificates(PathBuf);
 
 impl Certificates {
@@ -31,14 +31,14 @@ impl Certificates {
         self.0.join(name).display().to_string()
     }
 
-    /// What an agent of this kind, `server` or `client`, has in its configuration.
+    /// The TLS settings for an agent of this kind, `server` or `client`.
     fn settings(&self, kind: &str) -> String {
         let [ca, certificate, key] = ["consul-agent-ca.pem", &format!("dc1-{kind}-consul-0.pem"), &format!("dc1-{kind}-consul-0-key.pem")]
             .map(|file| self.path(file));
         format!("ca_file = {ca:?}\ncert_file = {certificate:?}\nkey_file = {key:?}\n")
     }
 
-    /// Asks an agent for a path over HTTPS, as users do.
+    /// Requests a path over HTTPS, as users do.
     fn curl(&self, agent: &Agent, path: &str, identity: Option<&str>) -> Output {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--max-time", "20", "--cacert", &self.path("consul-agent-ca.pem")]);
@@ -56,7 +56,7 @@ impl Certificates {
     }
 }
 
-/// An agent whose configuration stands in a file that the test changes.
+/// An agent whose configuration is in a file that the test changes.
 fn agent_with_file(site: &Site, host: u8, flags: &[&str]) -> Agent {
     let file = site.folder.join(format!("n{host}.hcl"));
     fs::write(&file, "").expect("a file");
@@ -68,7 +68,7 @@ fn all_said(agents: &[Agent]) -> String {
     agents.iter().map(Agent::said).collect()
 }
 
-/// Gives an agent another configuration, which it has to take.
+/// Reloads an agent with another configuration, which it must accept.
 fn reload(site: &Site, agent: &Agent, host: usize, settings: &str) {
     fs::write(site.folder.join(format!("n{host}.hcl")), settings).expect("a file");
     let reloaded = agent.command(&["reload"], &[]);

@@ -2,12 +2,12 @@
 
 use super::{Agent, LONG, Site, eventually, text};
 
-/// Agents `n1` to `n3`, which serve, and `n4` and `n5`, which do not.
+/// Servers `n1` to `n3`, and client agents `n4` and `n5`.
 pub(super) struct Cluster {
     pub(super) servers: Vec<Agent>,
     pub(super) client: Agent,
     pub(super) other: Agent,
-    // Last, so that the agents are gone before their folders.
+    // Last, so that the agents are dropped before their directories.
     pub(super) site: Site,
 }
 
@@ -45,12 +45,12 @@ impl Cluster {
         self.everyone().map(Agent::said).collect()
     }
 
-    /// Which of the servers leads, as the first client says.
+    /// The index of the leader, according to the first client agent.
     pub(super) fn leader(&self) -> usize {
         self.leader_by(|cluster| &cluster.client)
     }
 
-    /// Which of the servers leads.
+    /// The index of the leader, according to the agent `asked`.
     pub(super) fn leader_by(&self, asked: impl Fn(&Cluster) -> &Agent) -> usize {
         let mut found = None;
         let named = |agent: &Agent| {

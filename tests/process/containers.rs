@@ -1,5 +1,5 @@
-//! Containers of a real Docker engine, which register themselves. Each engine has a network, a socket and a folder of
-//! its own, and its image is made of busybox without any registry.
+//! Registration of containers on a real Docker engine. Each engine has its own network, socket and directory, and its
+//! image is built from busybox without a registry.
 
 use super::engines::{has_docker, install};
 use super::{Agent, LONG, Site, eventually, text};
@@ -59,7 +59,7 @@ impl DockerEngine {
         );
         let _ = fs::remove_file(self.folder.join("pid"));
         let mut command = Command::new("unshare");
-        // Mounts and containers end with it, as with the power of a machine.
+        // Mounts and containers die with it, as in a power loss.
         command
             .args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", &line])
             .stdin(Stdio::null())
@@ -68,7 +68,7 @@ impl DockerEngine {
         self.process = Some(command.spawn().expect("is installed"));
     }
 
-    /// Starts it again, as often as it takes: on a busy machine it gives up by itself.
+    /// Restarts the engine, with retries: on a busy host its startup times out.
     fn come_back(&mut self) {
         let start = Instant::now();
         while !self.docker(&["version"]).0 {
@@ -94,7 +94,7 @@ impl DockerEngine {
         command
     }
 
-    /// Whether a command of Docker's worked, and what it said.
+    /// Whether a Docker command succeeded, and its output.
     fn docker(&self, args: &[&str]) -> (bool, String) {
         let output = self.command("docker").args(args).output().expect("is installed");
         (output.status.success(), text(&output.stdout) + &text(&output.stderr))
@@ -107,7 +107,7 @@ impl DockerEngine {
         assert!(started, "{said}");
     }
 
-    /// The names of the containers that run.
+    /// The names of the running containers.
     fn running(&self) -> BTreeSet<String> {
         let (_, names) = self.docker(&["ps", "--format", "{{.Names}}"]);
         names.lines().map(str::to_owned).collect()
@@ -129,7 +129,7 @@ impl Agent {
     }
 
     fn health(&self, service: &str) -> Option<(String, String)> {
-        // The agent's own list: the catalog hears of an output alone only after some minutes.
+        // The agent's own list: a change of output alone reaches the catalog only after some minutes.
         let checks = self.json("/v1/agent/checks")?;
         let is_docker = |check: &&Value| check["CheckID"].as_str().is_some_and(|id| id.starts_with("docker:"));
         let check = checks.as_object()?.values().filter(|check| check["ServiceName"] == service).find(is_docker)?;

@@ -1,4 +1,4 @@
-//! Services and checks of definition files: at start, at a reload, and when a file is wrong.
+//! Services and checks of definition files: at start, at a reload, and when a file is invalid.
 
 use super::{Agent, LONG, Site, eventually, muster, text};
 use rustix::process::Signal;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-/// A server with a folder of files.
+/// A server with a configuration directory.
 struct Defined {
     site: Site,
     agent: Agent,
@@ -46,7 +46,7 @@ impl Defined {
         services.as_object().map(|services| services.keys().cloned().collect()).unwrap_or_default()
     }
 
-    /// What `PUT /v1/agent/reload` answers.
+    /// The response to `PUT /v1/agent/reload`.
     fn reload(&self) -> (u16, String) {
         let answer = self.agent.call("PUT", "/v1/agent/reload", None, Duration::from_secs(12)).expect("an answer");
         (answer.status, text(&answer.body))

@@ -1,4 +1,4 @@
-//! DNS on real sockets: what hostile or slow askers do, what recursors are asked, what a reload changes.
+//! DNS on real sockets: hostile and slow clients, recursors, and reloads.
 
 use super::{Agent, LONG, Site, eventually};
 use std::io::{ErrorKind, Read, Write};
@@ -124,7 +124,7 @@ fn a_length_that_lies_and_a_question_that_never_ends_close_the_connection() {
     let start = Instant::now();
     let mut dripping = connect(&agent);
     dripping.set_read_timeout(Some(Duration::from_millis(500))).expect("a timeout");
-    // Byte by byte, so that something always came lately.
+    // Byte by byte, so that the connection is never idle.
     let ended = [&[0xff, 0xff][..], &[1; 200]].concat().into_iter().any(|byte| {
         let sent = dripping.write_all(&[byte]);
         match dripping.read(&mut [0; 1]) {
@@ -216,7 +216,7 @@ fn silent_recursors_do_not_delay_names_of_ours() {
     let query = r#"{"Name":"find","Service":{"Service":"web"}}"#;
     assert!(agent.call("POST", "/v1/query", Some(query), TIMEOUT).is_ok_and(|answer| answer.status == 200), "{}", agent.said());
     let crowd = UdpSocket::bind((agent.address.as_str(), 0)).expect("a port");
-    // More than may wait at the same time.
+    // More than the limit of pending queries.
     let crowded = || {
         (0..64).for_each(|id| drop(crowd.send_to(&question(id, "www.example", A), (agent.address.as_str(), 8600))));
         counted(&agent, "consul.dns.recursor_query") >= 1_024

@@ -1,4 +1,4 @@
-//! The clients that people have: dig, unbound, dnsmasq, HAProxy.
+//! Real DNS clients: dig, unbound, dnsmasq, HAProxy.
 
 use super::dns::{register, serving};
 use super::{Agent, LONG, Site, eventually, text};
@@ -23,13 +23,13 @@ impl Beside {
 
 impl Drop for Beside {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// What dig prints of a question to `at`.
+/// The output of dig for a query to `at`.
 fn dig(at: &str, port: u16, words: &[&str]) -> String {
     let output = Command::new("dig").args([&format!("@{at}"), "-p", &port.to_string(), "+time=5", "+tries=2"]).args(words).output();
     text(&output.expect("it runs").stdout)
@@ -96,7 +96,7 @@ fn unbound_forwards_the_zone() {
     forwards(&site, &agent, &at);
 }
 
-/// A forwarder at `at` finds what the agent has, and no more than that.
+/// Asserts that a forwarder at `at` resolves exactly what the agent does.
 fn forwards(site: &Site, agent: &Agent, at: &str) {
     let asked = |words: &[&str]| dig(at, 5353, words);
     let address = format!("{}\n", agent.address);
@@ -114,7 +114,7 @@ fn backend(address: &str, port: u16, name: &'static str) {
     thread::spawn(move || {
         for stream in listener.incoming() {
             let Ok(mut stream) = stream else { continue };
-            // Whoever hangs up is no concern of the test's.
+            // A client that disconnects is not an error.
             let _ = stream.read(&mut [0; 4_096]);
             let _ = write!(stream, "HTTP/1.0 200 OK\r\nContent-Length: {}\r\n\r\n{name}", name.len());
         }

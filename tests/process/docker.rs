@@ -1,4 +1,4 @@
-//! Muster's image on real Docker engines: one line a host, names for containers, a container that is made again.
+//! Muster's image on real Docker engines: one command per host, DNS for containers, and recreating a container.
 
 use super::engines::{Engine, Engines, has_docker, ran};
 use super::{LONG, SOON, Site, eventually, text};
@@ -61,7 +61,7 @@ fn three_lines_form_a_cluster_that_gives_containers_their_names() {
     ] {
         let said = in_container(second, words);
         assert!(said.contains(expected), "{words:?}: {said}");
-        // It has no IPv6 address, which is not the same as not to exist.
+        // It has no IPv6 address, but it exists.
         assert!(!said.contains("NXDOMAIN") && !said.contains("can't find"), "{words:?}: {said}");
     }
     let refused = first.type_in("$(docker run --rm muster cmd:run 10.78.0)");
@@ -164,7 +164,7 @@ fn an_agent_of_the_host_answers_in_every_bridge() {
     eventually("web is known", LONG, || asked(&["web"]).contains("Address: 10.79.1.77"), logs);
     let said = asked(&["example.org"]);
     assert!(said.contains("Address: 10.78.0.254"), "the host's own server is asked: {said}{}", logs());
-    // A network that comes later, where only containers of it ask as a rule.
+    // A network created later, normally queried only by its own containers.
     host.told("network create --subnet 10.79.9.0/24 late");
     eventually("it is answered there", LONG, || asked(&["web.service.consul", "10.79.9.1"]).contains("Address: 10.79.1.77"), logs);
     host.told("network rm late");
@@ -188,7 +188,7 @@ fn the_demo_shows_it_all() {
     }
 }
 
-/// The processes of the container in which `inside` runs that have ended and were not reaped.
+/// The number of zombie processes in the container in which `inside` runs.
 fn zombies(inside: u32) -> usize {
     let namespace = |process: &Path| fs::read_link(process.join("ns/pid")).ok();
     let ours = namespace(Path::new(&format!("/proc/{inside}"))).expect("it runs");

@@ -1,4 +1,4 @@
-//! Gossip keys: turned on in a running cluster, changed, and kept.
+//! Gossip keys: enabled in a running cluster, rotated, and persisted.
 
 use super::{Agent, LONG, Site, eventually, muster, text};
 use crate::http::{self, Request};
@@ -14,7 +14,7 @@ fn new_key() -> String {
     text(&made.stdout).trim().to_owned()
 }
 
-/// Whether an agent sees so many others alive, itself included.
+/// Whether an agent sees this many live members, itself included.
 fn sees(agent: &Agent, members: usize) -> bool {
     let alive = |list: &Vec<serde_json::Value>| list.iter().filter(|member| member["Status"] == 1).count();
     agent.json("/v1/agent/members").and_then(|list| list.as_array().map(alive)) == Some(members)
@@ -38,10 +38,10 @@ fn cluster(site: &Site, flags: &[&str]) -> Vec<Agent> {
     agents
 }
 
-/// What `keyring` printed; it must have worked.
+/// The output of `keyring`, which must succeed.
 fn keyring(server: &Agent, action: &str) -> String {
     let mut printed = String::new();
-    // An agent whose first answer is lost is asked again: each change may be repeated.
+    // Retry if an agent's response is lost: each change is idempotent.
     let done = || {
         let output = server.command(&["keyring"], &[action]);
         printed = text(&output.stdout) + &text(&output.stderr);
@@ -92,7 +92,7 @@ fn encryption_is_turned_on_in_a_running_cluster_without_a_failed_request() {
     eventually("a cluster forms", LONG, || is_whole(&servers), || all_said(&servers));
     eventually("it takes writes", LONG, || servers[0].put("a", "0"), || all_said(&servers));
     let addresses: Vec<String> = servers.iter().map(|server| server.http.clone()).collect();
-    // Held during a write, so that no server is stopped that was just asked.
+    // Held during a write, so that no server is stopped with a request in flight.
     let (stop, restarting) = (AtomicBool::new(false), Mutex::new(0));
     let key = format!("-encrypt={}", new_key());
     let (takes_clear, speaks_clear) = ("-hcl=encrypt_verify_incoming = false", "-hcl=encrypt_verify_outgoing = false");

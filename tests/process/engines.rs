@@ -1,5 +1,5 @@
-//! Hosts with a Docker engine each, where the test may make them: network namespaces on one wire, without a way out.
-//! Nothing is pulled: images are made of this machine's programs.
+//! Hosts with one Docker engine each: network namespaces on one isolated link. Nothing is pulled: images are built from
+//! this host's programs.
 
 use super::{eventually, text};
 use crate::skip::{has_namespaces, has_programs};
@@ -17,17 +17,17 @@ use std::time::Duration;
 /// How long an engine may take to start, and to stop its containers.
 const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Where the hosts' DNS server answers.
+/// The address of the hosts' DNS server.
 const RESOLVER: &str = "10.78.0.254";
 
-/// Runs a program; what it wrote to standard output, or why there is nothing.
+/// Runs a program. Returns its standard output, or the reason it failed.
 pub(super) fn ran(command: &mut Command) -> Result<String, String> {
     let name = format!("{command:?}");
     let output = command.stdin(Stdio::null()).output().map_err(|e| format!("{name}: {e}"))?;
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(format!("{name}: {}", text(&output.stderr).trim())) }
 }
 
-/// Whether this machine has what an engine of a test's own needs. If not, the test is skipped.
+/// Whether this host can run a private engine. If not, the test is skipped.
 pub(super) fn has_docker() -> bool {
     has_programs(&["dockerd", "docker", "busybox", "nsenter"]) && has_namespaces()
 }
@@ -36,7 +36,7 @@ fn ip(line: &str) -> Result<String, String> {
     ran(Command::new("ip").args(line.split(' ')))
 }
 
-/// Hosts on one wire. Dropping it ends the engines, with their containers.
+/// Hosts on one link. Dropping it stops the engines and their containers.
 pub(super) struct Engines {
     /// The hosts, 10.78.0.1 being the first one.
     pub(super) hosts: Vec<Engine>,
@@ -58,7 +58,7 @@ pub(super) struct Engine {
 }
 
 impl Engines {
-    /// So many hosts with the images `muster` and `busybox`, or why there are none.
+    /// Starts `count` hosts with the images `muster` and `busybox`.
     pub(super) fn start(test: &str, count: usize) -> Result<Engines, String> {
         let id = std::process::id();
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}-{id}"));
@@ -100,7 +100,7 @@ impl Engines {
         ip(&format!("-n {namespace} addr add {address}/24 dev eth0"))?;
         ip(&format!("-n {namespace} link set eth0 up"))?;
         ip(&format!("-n {namespace} route add default via {RESOLVER}"))?;
-        // Without iptables nobody translates addresses, so everybody has to know where the containers are.
+        // Without iptables there is no NAT, so every host needs routes to the containers.
         ip(&format!("-n {wire} route add 10.79.{number}.0/24 via {address}"))?;
         for other in (1..=count).filter(|other| *other != number) {
             ip(&format!("-n {namespace} route add 10.79.{other}.0/24 via 10.78.0.{other}"))?;
@@ -111,7 +111,7 @@ impl Engines {
 }
 
 impl Engine {
-    /// Starts the engine. Its containers ask the host's agent for names, as `muster docker dns-setup` says.
+    /// Starts the engine. Its containers use the host's agent for DNS, as set by `muster docker dns-setup`.
     fn start(&mut self) -> Result<(), String> {
         let folder = self.folder.display();
         let line = format!(
@@ -129,7 +129,7 @@ impl Engine {
     pub(super) fn serve(&self, log: &str, line: &str) -> Result<Child, String> {
         let log = File::create(self.folder.join(log)).map_err(|e| e.to_string())?;
         let told = log.try_clone().map_err(|e| e.to_string())?;
-        // `ip netns exec` would hide the control groups. This machine's DNS servers are none of the test's business.
+        // `ip netns exec` would hide the cgroups. The test must not use this host's DNS servers.
         let script = format!("mount --bind {}/../resolv.conf /etc/resolv.conf && exec {line}", self.folder.display());
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/{}", self.namespace)).args(["unshare", "--mount", "sh", "-c", &script]);
@@ -164,7 +164,7 @@ impl Engine {
         ran(self.docker(&[]).args(line.split(' '))).unwrap_or_else(|why| panic!("{why}"))
     }
 
-    /// Types a line into a shell on this host.
+    /// Runs a shell command on this host.
     pub(super) fn type_in(&self, line: &str) -> Output {
         let mut shell = Command::new("sh");
         let docker = self.docker(&[]);
@@ -172,7 +172,7 @@ impl Engine {
         shell.args(["-c", line]).stdin(Stdio::null()).output().expect("a shell")
     }
 
-    /// What the agent in this container says. Empty if it does not answer.
+    /// The output of a command against the agent in this container. Empty if it does not respond.
     pub(super) fn ask(&self, container: &str, line: &str) -> String {
         ran(self.docker(&["exec", container, "muster"]).args(line.split(' '))).unwrap_or_default()
     }
@@ -194,7 +194,7 @@ impl Drop for Engines {
     fn drop(&mut self) {
         self.hosts.iter_mut().for_each(Engine::stop);
         for namespace in self.hosts.iter().map(|host| &host.namespace).chain([&self.wire]) {
-            // It may not have been made.
+            // It may not have been created.
             let _ = ip(&format!("netns del {namespace}"));
         }
         if !thread::panicking() {
@@ -239,7 +239,7 @@ pub(super) fn install(program: &Path, root: &Path, name: &str) -> Result<(), Str
     }
     ran(Command::new("chmod").arg("1777").arg(root.join("tmp")))?;
     fs::copy(program, root.join("bin").join(name)).map_err(|e| e.to_string())?;
-    // The engine copies an image for each container. Half of a debug build are its symbols, which may stay.
+    // The engine copies an image for each container. Half of a debug build are its symbols, so strip them if possible.
     let _ = ran(Command::new("strip").arg(root.join("bin").join(name)));
     let libraries = ran(Command::new("ldd").arg(program)).unwrap_or_default();
     for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {

@@ -1,4 +1,4 @@
-//! Events at handlers of a real agent that is killed and comes back.
+//! Event handlers of a real agent that is killed and restarted.
 
 use super::{LONG, Site, eventually, text};
 use std::fs;

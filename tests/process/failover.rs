@@ -1,4 +1,4 @@
-//! What happens to clients when a leader goes.
+//! What clients see when the leader fails.
 
 use super::cluster::Cluster;
 use super::load::{Load, longest_gap};
@@ -54,7 +54,7 @@ fn a_frozen_leader_is_replaced_and_serves_no_stale_default_read_when_it_goes_on(
         let newest = round.to_string();
         let took = eventually("writes go on", LONG, || put(&other.http, "x", &newest), || cluster.said());
         println!("kill -STOP of the leader: the first write came after {took:?}");
-        // These wait in the frozen leader's socket: it finds them before it can hear that it was replaced.
+        // These queue in the frozen leader's socket, so it reads them before it learns that it was deposed.
         let reads: Vec<_> = (0..8)
             .map(|_| {
                 let address = leader.http.clone();

@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// What a stream of changes has told so far.
+/// The data received from a change stream so far.
 pub(super) struct Follower {
-    /// `X-Consul-Index` of its head.
+    /// `X-Consul-Index` of the response.
     pub(super) index: u64,
     told: Arc<Mutex<String>>,
     ended: Arc<AtomicBool>,
 }
 
 impl Follower {
-    /// Begins to follow `path`, behind what `last` has seen.
+    /// Starts following `path`, resuming after `last`.
     pub(super) fn of(agent: &Agent, path: &str, last: Option<u64>) -> Follower {
         let mut stream = TcpStream::connect(&agent.http).expect("the agent listens");
         let resumed = last.map_or(String::new(), |id| format!("Last-Event-ID: {id}\r\n"));
@@ -32,7 +32,7 @@ impl Follower {
             let mut bytes = [0; 4096];
             while let Some(length) = reader.read(&mut bytes).ok().filter(|length| *length > 0) {
                 told.lock().expect("nobody panics").push_str(&String::from_utf8_lossy(&bytes[..length]));
-                // The last chunk is empty: the connection itself stays.
+                // The last chunk is empty: the connection itself stays open.
                 if told.lock().expect("nobody panics").ends_with("\r\n0\r\n\r\n") {
                     break;
                 }
@@ -46,12 +46,12 @@ impl Follower {
         self.told.lock().expect("nobody panics").clone()
     }
 
-    /// Waits until it was told so.
+    /// Waits until the stream contains `what`.
     pub(super) fn hears(&self, what: &str, explain: impl Fn() -> String) {
         eventually(&format!("it is told {what:?}"), LONG, || self.told().contains(what), || format!("{:?}{}", self.told(), explain()));
     }
 
-    /// Waits for its end.
+    /// Waits until the stream ends.
     pub(super) fn ends(&self) {
         eventually("the stream ends", LONG, || self.ended.load(Ordering::SeqCst), || self.told());
     }

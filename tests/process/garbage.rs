@@ -1,4 +1,4 @@
-//! Bytes from anyone, on every port.
+//! Malformed input on every port.
 
 use super::{Agent, LONG, Site, eventually};
 use std::io::{Read, Write};
@@ -15,11 +15,11 @@ fn dev(site: &Site) -> Agent {
     agent
 }
 
-/// Sends bytes and reads what comes until the other side closes or a moment has passed.
+/// Sends bytes, and reads until the peer closes or a short timeout expires.
 fn throw(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).expect("the port is open");
     stream.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
-    // A refusal may close the stream before all was taken.
+    // The peer may close the stream before it has read everything.
     let _ = stream.write_all(bytes);
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);

@@ -1,19 +1,19 @@
-//! Machines whose wires can be cut: network namespaces, where the test may make them.
+//! Hosts whose links can be cut: network namespaces, if the test may create them.
 
 use super::muster;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-/// Carries out `ip` with these arguments; what it says if it fails.
+/// Runs `ip` with these arguments. Returns its message on failure.
 fn ip(line: &str) -> Result<(), String> {
     let output = Command::new("ip").args(line.split(' ')).output().map_err(|e| format!("ip: {e}"))?;
     if output.status.success() { Ok(()) } else { Err(format!("ip {line}: {}", String::from_utf8_lossy(&output.stderr).trim())) }
 }
 
-/// A machine. It goes away when this is dropped, with its end of the wire.
+/// A host. Dropping it removes the namespace and its end of the link.
 pub(super) struct Host {
     namespace: String,
-    /// Where the other one reaches it.
+    /// The address at which the other host reaches it.
     pub(super) address: String,
 }
 
@@ -25,7 +25,7 @@ impl Host {
         Ok(host)
     }
 
-    /// Two machines with a wire between them, or why there are none.
+    /// Two hosts with a link between them.
     pub(super) fn pair(test: &str) -> Result<[Host; 2], String> {
         let [one, other] = [Host::new(&format!("{test}-1"), 1)?, Host::new(&format!("{test}-2"), 2)?];
         ip(&format!("link add wire netns {} type veth peer name wire netns {}", one.namespace, other.namespace))?;
@@ -36,17 +36,17 @@ impl Host {
         Ok([one, other])
     }
 
-    /// Pulls the wire out at this end: the other one goes on sending, and hears nothing.
+    /// Takes the link down at this end: the other host keeps sending, and receives nothing.
     pub(super) fn cut(&self) {
         ip(&format!("-n {} link set wire down", self.namespace)).expect("its own wire");
     }
 
-    /// Puts it in again.
+    /// Brings the link up again.
     pub(super) fn mend(&self) -> Result<(), String> {
         ip(&format!("-n {} link set wire up", self.namespace))
     }
 
-    /// Our program, to be run there.
+    /// A `muster` command that runs on this host.
     pub(super) fn muster(&self) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.namespace]).arg(muster().get_program());
@@ -54,12 +54,12 @@ impl Host {
         command
     }
 
-    /// Carries out a command against the agent that runs there.
+    /// Runs a command against this host's agent.
     pub(super) fn ask(&self, words: &[&str]) -> Output {
         self.muster().args(words).output().expect("the binary runs")
     }
 
-    /// An agent's own flags there.
+    /// The flags for an agent on this host.
     pub(super) fn flags(&self, node: &str, data: &Path) -> Vec<String> {
         vec![
             format!("-node={node}"),
@@ -72,7 +72,7 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // It may not have been made.
+        // It may not have been created.
         let _ = ip(&format!("netns del {}", self.namespace));
     }
 }

@@ -1,4 +1,4 @@
-//! What an agent says of itself to those who ask, and a configuration that Consul's own test server writes.
+//! How an agent identifies itself to clients, and a configuration that Consul's own test server writes.
 
 use super::{LONG, Site, eventually};
 use serde_json::{Value, json};

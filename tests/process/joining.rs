@@ -1,4 +1,4 @@
-//! How servers find together for the first time, and nodes that come back with an empty disk at a new address.
+//! Bootstrapping, and nodes that come back with an empty disk at a new address.
 
 use super::cluster::Cluster;
 use super::{Agent, LONG, Site, eventually};
@@ -7,7 +7,7 @@ use super::{Agent, LONG, Site, eventually};
 fn one_server_that_expects_three_and_two_that_only_join_form_a_cluster() {
     let site = Site::new("joiners");
     let join = format!("-retry-join={}", site.address(1));
-    // Those that only join are there first.
+    // The servers that only join start first.
     let joiners = [2, 3].map(|host| site.agent(host, &["-server", "-retry-interval=1s", &join]).started());
     let first = site.agent(1, &["-server", "-bootstrap-expect=3"]).started();
     let said = || [&first, &joiners[0], &joiners[1]].map(Agent::said).concat();
@@ -16,8 +16,7 @@ fn one_server_that_expects_three_and_two_that_only_join_form_a_cluster() {
     eventually("all three take part", LONG, || votes() == Some(3), said);
 }
 
-/// Without an answer from its old address a name is free after half a minute: that is more than `LONG` together with
-/// the time it takes to miss a node.
+/// If the old address is silent, a name is free after 30 s. With the failure detection time, that exceeds `LONG`.
 #[test]
 fn a_client_agent_and_a_server_that_were_killed_are_back_under_their_names_at_new_addresses() {
     let mut cluster = Cluster::formed("replaced");

@@ -1,4 +1,4 @@
-//! Leaving, coming back, moving, and being told things while running.
+//! Leaving, rejoining, moving, and commands to a running agent.
 
 use super::cluster::{Cluster, alive};
 use super::{Agent, LONG, Site, eventually, text};
@@ -39,7 +39,7 @@ fn systemd_hears_when_the_agent_serves_reloads_and_stops() {
         let length = systemd.recv(&mut bytes).unwrap_or_else(|error| panic!("{error}{}", agent.said()));
         text(&bytes[..length])
     };
-    // Nobody answers there: whoever serves is ready all the same.
+    // The join address does not respond, but an agent that serves requests is ready anyway.
     let mut agent = site.agent(1, &["-server", "-bootstrap-expect=1", "-retry-join=127.0.0.1:1"]);
     agent.variables.push(("NOTIFY_SOCKET", format!("@{name}")));
     let mut agent = agent.started();
@@ -151,7 +151,7 @@ fn signals_reload_and_stop_an_agent_and_it_says_so() {
 #[test]
 fn an_agent_can_be_stopped_while_it_starts() {
     let site = Site::new("early");
-    // Whoever is joined takes the call and says nothing.
+    // The join target accepts the connection and never responds.
     let address = format!("{}:8301", site.address(9));
     let listener = std::net::TcpListener::bind(&address).expect("a port");
     listener.set_nonblocking(true).expect("a socket");

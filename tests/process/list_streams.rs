@@ -21,7 +21,7 @@ fn events(agent: &Agent, path: &str, last_event: &Value) -> impl Iterator<Item =
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     assert!(lines.next().unwrap().contains("200"));
     std::iter::from_fn(move || {
-        // Signs of life would keep a test waiting for ever.
+        // Keep-alives would block the test forever.
         let kind = lines.by_ref().take(30).find_map(|line| line.strip_prefix("event: ").map(str::to_owned))?;
         Some((kind, serde_json::from_str(lines.nth(1)?.strip_prefix("data: ")?).unwrap()))
     })

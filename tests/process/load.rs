@@ -1,4 +1,4 @@
-//! Writers that never stop of their own accord.
+//! Writers that run until they are stopped.
 
 use super::put;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Load {
         self.acknowledged.load(Ordering::Acquire)
     }
 
-    /// Ends it: what was acknowledged, in the order of time.
+    /// Stops the writers. Returns the acknowledged writes in time order.
     pub(super) fn stop(mut self) -> Vec<Written> {
         self.enough.store(true, Ordering::Release);
         let ended = std::mem::take(&mut self.writers).into_iter();

@@ -1,5 +1,4 @@
-//! Whoever waits for a lock gets it with the first request after waking, and nobody gets it before its lock-delay is
-//! over.
+//! A waiter acquires a lock with its first request after waking, and never before the lock-delay expires.
 
 use super::{Agent, LONG, Site, eventually, text};
 use std::thread;
@@ -25,7 +24,7 @@ fn session(agent: &Agent, lock_delay: &str) -> String {
     made["ID"].as_str().expect("its id").to_owned()
 }
 
-/// Asks for the lock in one of the ways there are.
+/// Tries to acquire the lock, directly or in a transaction.
 fn take(agent: &Agent, key: &str, session: &str, in_transaction: bool) -> bool {
     if in_transaction {
         let lock = format!(r#"[{{"KV":{{"Verb":"lock","Key":"{key}","Value":"eA==","Session":"{session}"}}}}]"#);

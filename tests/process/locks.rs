@@ -1,4 +1,4 @@
-//! `muster lock`: one at a time whatever happens to the holder, and `-n` at a time.
+//! `muster lock`: mutual exclusion whatever happens to the holder, and semaphores with `-n`.
 
 use super::{Agent, LONG, SOON, Site, eventually, muster, text};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -9,13 +9,13 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Of the locks whose holders are lost here.
+/// TTL of the locks whose holders fail in these tests.
 const TTL: Duration = Duration::from_secs(3);
 
-/// A session ends within twice its TTL, and nobody has the lock for a lock-delay of one TTL more.
+/// A session expires within twice its TTL, followed by a lock-delay of one TTL.
 const FREE: Duration = Duration::from_secs(9);
 
-/// A server that takes short sessions, and the journal of those who had the lock.
+/// A server that accepts short session TTLs, and the journal that lock holders write.
 struct Court {
     site: Site,
     agent: Agent,
@@ -39,7 +39,7 @@ impl Court {
         fs::read_to_string(self.file("journal")).unwrap_or_default().lines().map(str::to_owned).collect()
     }
 
-    /// `muster lock` on `x` for a line of a shell's, in which `$J` is the journal.
+    /// `muster lock` on `x` with a shell command, in which `$J` is the journal.
     fn lock(&self, flags: &[&str], line: &str) -> Command {
         let mut command = muster();
         command.arg("lock").arg(format!("-http-addr={}", self.agent.http)).args(flags).arg("x").arg(line);
@@ -47,13 +47,12 @@ impl Court {
         command
     }
 
-    /// Somebody who works under the lock until he is told to end: a line in the journal each 20 ms, and one that he was
-    /// told.
+    /// A holder that writes a journal line every 20 ms, and one more when it is signalled to stop.
     fn worker(&self, name: &str) -> Worker {
         self.worker_with(name, TTL, "sleep 0.02")
     }
 
-    /// The same with another TTL, who does `step` after each line.
+    /// Like `worker`, with another TTL, running `step` after each line.
     fn worker_with(&self, name: &str, ttl: Duration, step: &str) -> Worker {
         let line = format!("trap 'echo {name} told >> $J; exit' TERM; while true; do echo {name} works >> $J; {step}; done");
         let (ttl, delay) = (format!("-ttl={}s", ttl.as_secs()), format!("-lock-delay={}s", ttl.as_secs()));
@@ -94,7 +93,7 @@ impl Court {
         println!("{} works after {took:?}", worker.name);
     }
 
-    /// That nobody worked after the first line of `later`.
+    /// Asserts that `earlier` wrote nothing after the first line of `later`.
     fn in_turn(&self, earlier: &str, later: &str) {
         let journal = self.journal();
         let first = journal.iter().position(|line| line.starts_with(later)).expect("he worked");
@@ -145,7 +144,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // A guard ends what is left of it.
+        // The guard terminates the remaining processes.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -166,7 +165,7 @@ fn done(command: &mut Command) -> Output {
 #[test]
 fn contenders_have_the_lock_one_at_a_time_and_each_gets_it() {
     let court = Court::sitting("turns");
-    // Reads, waits, writes: a second one in between would be lost.
+    // Read, sleep, write: a concurrent update would be lost.
     let line = "read n < $J.count; sleep 0.02; echo $((n + 1)) > $J.count; echo $MUSTER_LOCK_TOKEN >> $J";
     fs::write(court.file("journal.count"), "0\n").expect("written");
     let (contenders, turns) = (3, 4);
@@ -213,13 +212,13 @@ fn a_lock_given_back_is_the_next_ones_at_once() {
 #[test]
 fn the_guard_of_a_killed_holder_releases_the_lock_once_the_command_has_ended() {
     let court = Court::sitting("killed");
-    // No session ends by itself in this test. The first command leaves a part behind that works until SIGKILL.
+    // No session expires in this test. The first command leaves a child behind that runs until SIGKILL.
     let first = court.lasting("first", &[], "(trap '' TERM; while true; do echo first works >> $J; sleep 0.02; done) & wait");
     court.works(&first);
     let second = court.lasting("second", &[], "while true; do echo second works >> $J; sleep 0.02; done");
     first.signal(Signal::KILL);
     court.works(&second);
-    // Its standard error closes when the guard and all of the command have gone.
+    // Its standard error closes when the guard and all of the command have exited.
     first.ended(LONG);
     court.in_turn("first", "second");
 }
@@ -264,11 +263,11 @@ fn a_command_whose_holder_and_guard_are_killed_together_is_told_too() {
     let first = court.worker("first");
     court.works(&first);
     let [guard, _] = first.guard_and_command();
-    // Stopped, the holder does not see its guard go.
+    // A stopped holder does not notice that its guard has died.
     first.signal(Signal::STOP);
     kill_process(guard, Signal::KILL).expect("it runs");
     first.signal(Signal::KILL);
-    // Linux sends the signal for each parent that goes: the guard, and the holder that adopts the command.
+    // Linux sends the signal for each parent that dies: the guard, and the holder that adopts the command.
     eventually("its command is told", LONG, || court.lines("first told") > 0, || court.said());
     let second = court.worker("second");
     court.works(&second);
@@ -295,7 +294,7 @@ fn a_holder_that_is_frozen_alone_has_no_command_any_more_when_it_wakes() {
 fn a_command_that_was_frozen_with_its_holder_and_guard_hears_that_the_lock_is_lost_before_it_works_again() {
     let court = Court::sitting("stopped");
     // The command freezes itself between two steps. Frozen from outside, a shell may be within its `echo`, which it
-    // then finishes whatever it is told.
+    // then finishes despite any signal.
     let first = court.worker_with("first", TTL, "kill -STOP $$");
     court.works(&first);
     let [guard, command] = first.guard_and_command();
@@ -316,7 +315,7 @@ fn a_command_that_was_frozen_with_its_holder_and_guard_hears_that_the_lock_is_lo
 #[test]
 fn a_holder_whose_agent_is_silent_ends_its_command_in_time() {
     let court = Court::sitting("silent");
-    // Long enough to leave a busy machine a third of it as slack.
+    // Long enough to leave a busy host a third of it as slack.
     let ttl = TTL * 3;
     let first = court.worker_with("first", ttl, "sleep 0.02");
     court.works(&first);

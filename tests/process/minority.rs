@@ -4,13 +4,13 @@ use super::cluster::Cluster;
 use super::{Agent, LONG, eventually, text};
 use std::time::Duration;
 
-/// Consul's `rpc_hold_timeout` is 7 s; the rest is for a busy machine.
+/// Consul's `rpc_hold_timeout` is 7 s; the rest is for a busy host.
 const PROMPTLY: Duration = Duration::from_secs(15);
 
-/// Everything that needs a majority fails with the words clients look for.
+/// Everything that needs a quorum fails with the message that clients match on.
 fn assert_refuses(survivor: &Agent, explain: &dyn Fn() -> String) {
-    // The consistent read comes first: a leader may answer default reads until its lease is over, and what it takes
-    // until then may yet take effect.
+    // The consistent read comes first: a leader may serve default reads until its lease expires, and writes that it
+    // accepts until then may still take effect.
     for (method, path, body) in [("GET", "x?consistent", None), ("GET", "x", None), ("PUT", "x", Some("lost")), ("DELETE", "x", None)] {
         let answer = survivor.call(method, &format!("/v1/kv/{path}"), body, Duration::from_secs(40)).expect("an answer, though a refusal");
         assert_eq!(answer.status, 500, "{method} {path}: {}{}", text(&answer.body), explain());
@@ -20,7 +20,7 @@ fn assert_refuses(survivor: &Agent, explain: &dyn Fn() -> String) {
     }
 }
 
-/// Reads that may be stale go on, say how old they are, and name no leader.
+/// Stale reads continue, report their age, and name no leader.
 fn assert_tells_its_age(survivor: &Agent) {
     let age = || {
         let answer = survivor.get("/v1/kv/x?raw&stale").expect("an answer");
@@ -37,7 +37,7 @@ fn assert_tells_its_age(survivor: &Agent) {
     assert_eq!(survivor.said().matches("the majority of servers is gone: 1 of 3").count(), 1, "{}", survivor.said());
 }
 
-/// Which server is left: one of the followers, or the leader.
+/// `survives` picks the remaining server: a follower or the leader.
 fn without_a_majority(test: &str, survives: impl Fn(usize) -> usize) {
     let mut cluster = Cluster::formed(test);
     assert!(cluster.client.put("x", "kept"));

@@ -34,18 +34,18 @@ fn format_of(server: &Agent) -> FormatLevel {
     FormatLevel::of_tag(itself.expect("just read")["Member"]["Tags"][FormatLevel::TAG].as_str())
 }
 
-/// Whether a server's log says that the newest format level is in force.
+/// Whether a server's log reports that the newest format level is active.
 fn is_newest_in_force(log: &str) -> bool {
     log.lines().any(|line| line.contains("format level") && line.contains(&format!("level={}", FormatLevel::NEWEST)))
 }
 
-/// Where three servers are in Raft's configuration and vote.
+/// The number of voters in the Raft configuration.
 fn voters(agent: &Agent) -> usize {
     let configuration = agent.json("/v1/operator/raft/configuration").unwrap_or_default();
     configuration["Servers"].as_array().map_or(0, |servers| servers.iter().filter(|server| server["Voter"] == true).count())
 }
 
-/// Kills a server and starts it again from `program`; returns when it has caught up and writes go on.
+/// Kills a server and starts it again from `program`; returns when it has caught up and writes resume.
 fn restart(cluster: &mut Cluster, server: usize, program: Option<&Path>, load: &Load) {
     let running = cluster.servers.iter_mut().position(|server| !server.is_running());
     assert_eq!(running, None, "a server has stopped{}", cluster.said());
@@ -64,7 +64,7 @@ fn restart(cluster: &mut Cluster, server: usize, program: Option<&Path>, load: &
     eventually("three servers vote", LONG, || voters(restarted) == 3, || cluster.said());
 }
 
-/// Ends the load and looks for every acknowledged write, on every server.
+/// Stops the load and verifies every acknowledged write on every server.
 fn check(mut cluster: Cluster, load: Load) {
     let written = load.stop();
     assert!(!written.is_empty(), "no write was acknowledged");
@@ -136,7 +136,7 @@ fn a_server_of_the_old_release_that_joins_later_is_added_only_if_it_reads_the_fo
         return;
     }
     eventually("the log says why", LONG, || new.said().contains(why), || new.said() + &late.said());
-    // Several further looks of the leader's.
+    // Long enough for several more evaluations by the leader.
     std::thread::sleep(std::time::Duration::from_secs(7));
     assert_eq!(new.said().matches(why).count(), 1, "{}", new.said());
     assert_eq!(voters(&new), 1);

@@ -1,4 +1,4 @@
-//! Agents of one test live in a loopback network of their own, so that all keep the default ports.
+//! Each test's agents have their own loopback network, so that all keep the default ports.
 
 mod acl;
 mod certificates;
@@ -56,13 +56,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long the agents of a test may take for what takes them a second on an idle machine.
+/// Timeout for operations that take a second on an idle host.
 const LONG: Duration = Duration::from_secs(40);
 
-/// The bound for what takes milliseconds on an idle machine, where the wrong behaviour is to wait for a longer timeout.
+/// Limit for operations that take milliseconds on an idle host, where the bug would be to wait for a longer timeout.
 const SOON: Duration = Duration::from_secs(5);
 
-/// A loopback network and a folder of one test.
+/// One test's loopback network and directory.
 struct Site {
     network: [u8; 2],
     folder: PathBuf,
@@ -105,7 +105,7 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         if !thread::panicking() {
-            // What is left of it lies below the target folder and harms nobody.
+            // Leftovers under the target directory are harmless.
             let _ = fs::remove_dir_all(&self.folder);
         }
     }
@@ -117,12 +117,12 @@ struct Agent {
     http: String,
     flags: Vec<String>,
     log: PathBuf,
-    /// The binary it is started from: that of another release, if a test says so.
+    /// The binary to start. A test may set that of another release.
     program: PathBuf,
     process: Option<Child>,
-    /// The limit of open files it is started with, as ulimit(1) takes it, if not that of the tests.
+    /// The open-file limit, in ulimit(1) syntax. `None` inherits the test's.
     open_files: Option<&'static str>,
-    /// Variables of its environment beside those of the tests.
+    /// Additional environment variables.
     variables: Vec<(&'static str, String)>,
 }
 
@@ -152,7 +152,7 @@ impl Agent {
         let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw).expect("the id of a process");
         kill_process(pid, signal).expect("our own child, not waited for yet");
         if signal == Signal::STOP {
-            // One thread takes the signal and then stops the others. Until it has had its turn, they go on answering.
+            // One thread receives the signal and then stops the others. Until it is scheduled, they keep serving.
             let has_stopped = || {
                 let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten();
                 threads
@@ -170,7 +170,7 @@ impl Agent {
         }
     }
 
-    /// Waits until the process has ended by itself: its exit code.
+    /// Waits until the process exits, and returns its exit code.
     fn ended(&mut self, timeout: Duration) -> Option<i32> {
         let start = Instant::now();
         let process = self.process.as_mut().expect("a started agent");
@@ -225,7 +225,7 @@ impl Agent {
         eventually(&format!("{name} reaches {count}"), LONG, || self.gauge(name) >= Some(count), || self.said());
     }
 
-    /// Carries out a command against this agent.
+    /// Runs a command against this agent.
     fn command(&self, words: &[&str], arguments: &[&str]) -> Output {
         muster().args(words).arg(format!("-http-addr={}", self.http)).args(arguments).output().expect("the binary runs")
     }
@@ -258,7 +258,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Waits until something holds, and says how long it took. Panics with what `explain` says when it takes too long.
+/// Waits until `holds` is true, and returns the elapsed time. On timeout, panics with the output of `explain`.
 fn eventually(what: &str, timeout: Duration, mut holds: impl FnMut() -> bool, explain: impl Fn() -> String) -> Duration {
     let start = Instant::now();
     while !holds() {

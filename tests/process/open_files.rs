@@ -1,4 +1,4 @@
-//! Clients that take all the connections they can get, at a server that may open few files.
+//! Clients that exhaust the connections of a server with a low open-file limit.
 
 use super::{Agent, LONG, Site, eventually, text};
 use std::io::{Read, Write};
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// More than any limit here allows, and fewer than a test may have itself.
 const CLIENTS: usize = 600;
 
-/// What fills a segment of the log within a few writes.
+/// A value that fills a log segment within a few writes.
 fn long_value() -> String {
     "x".repeat(400_000)
 }
@@ -22,7 +22,7 @@ fn server(site: &Site, open_files: &'static str) -> Agent {
     agent
 }
 
-/// As many connections as `port` gives, all kept. Those that were closed at once are among them.
+/// Opens and keeps as many connections to `port` as possible, including those that the agent closes at once.
 fn take_all(agent: &Agent, port: u16) -> Vec<TcpStream> {
     let address = format!("{}:{port}", agent.address);
     (0..CLIENTS).filter_map(|_| TcpStream::connect(&address).ok()).collect()
@@ -40,8 +40,8 @@ fn write_over(held: &mut TcpStream, key: &str, value: &str) -> String {
     text(&answer)
 }
 
-/// That a server whose clients have taken all of `port` goes on: its log, its old connections, a new member, and new
-/// clients once others have gone.
+/// Asserts that a server keeps working while clients exhaust `port`: its log, its old connections, a new member, and
+/// new clients once others have closed.
 fn goes_on(test: &str, open_files: &'static str, port: u16) {
     let site = Site::new(test);
     let mut agent = server(&site, open_files);
@@ -88,7 +88,7 @@ fn a_client_for_whom_there_is_no_file_is_told_and_costs_nothing() {
         let mut late = TcpStream::connect(&agent.http).expect("a connection");
         late.set_read_timeout(Some(Duration::from_secs(5))).expect("a socket of ours");
         let mut answer = String::new();
-        // A few at a time are told; others find their connection closed.
+        // A few at a time get an error response; the others are just closed.
         let _ = late.read_to_string(&mut answer);
         answer.starts_with("HTTP/1.1 503 Service Unavailable\r\n")
     };

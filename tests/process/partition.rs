@@ -1,4 +1,4 @@
-//! `muster lock` on a machine that is cut off from the servers.
+//! `muster lock` on a host that is cut off from the servers.
 
 use super::hosts::Host;
 use super::{LONG, Site, eventually, text};
@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-/// Of the locks here.
+/// TTL of the locks in these tests.
 const TTL: Duration = Duration::from_secs(9);
 
-/// How late a busy machine may be. Well below the TTL, so that a deadline of two TTLs cannot pass for one.
+/// Allowance for a busy host. Well below the TTL, so that a deadline of two TTLs cannot pass for one.
 const SLACK: Duration = Duration::from_secs(3);
 
-/// A process of the test's. Dropping it kills it.
+/// A child process. Killed on drop.
 struct Running(Child);
 
 impl Running {
@@ -36,7 +36,7 @@ impl Drop for Running {
     }
 }
 
-/// A server on one machine and a client agent on the other.
+/// A server on one host and a client agent on the other.
 struct Pair {
     agents: Vec<Running>,
     hosts: [Host; 2],
@@ -44,7 +44,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Up and running; or why there is none.
+    /// Starts both hosts and their agents.
     fn up(test: &str) -> Result<Pair, String> {
         let (hosts, site) = (Host::pair(test)?, Site::new(test));
         let mut pair = Pair { agents: Vec::new(), hosts, site };
@@ -84,7 +84,7 @@ impl Pair {
         format!("\n--- journal: {:?}{}{}{}", &journal[journal.len().saturating_sub(20)..], log("server"), log("client"), log("first"))
     }
 
-    /// Somebody who works under the lock, and on when he is told to end: a line in the journal each 20 ms.
+    /// A holder that writes a journal line every 20 ms, and keeps writing when it is signalled to stop.
     fn worker(&self, host: usize, name: &str, lock_delay: Duration) -> Running {
         let line = format!("trap 'echo {name} told >> $J' TERM; while true; do echo {name} works >> $J; sleep 0.02; done");
         let (ttl, delay) = (format!("-ttl={}s", TTL.as_secs()), format!("-lock-delay={}s", lock_delay.as_secs()));
@@ -100,7 +100,7 @@ impl Pair {
     }
 }
 
-/// Cuts the holder off; the lock must move in its time, and nobody works beside its next holder.
+/// Partitions the holder. The lock must move in time, and two holders must never overlap.
 fn cut_off(test: &str, lock_delay: Duration) {
     if !has_namespaces() {
         return;
@@ -115,9 +115,9 @@ fn cut_off(test: &str, lock_delay: Duration) {
     let cut = Instant::now();
     eventually("the first is told", TTL + LONG, || pair.lines("first told") > 0, || pair.said());
     let told = cut.elapsed();
-    // Told by whoever comes first, its holder or its guard, and perhaps by both.
+    // Signalled by the holder or by its guard, whichever is first, and perhaps by both.
     assert!(told < TTL + SLACK, "{told:?}{}", pair.said());
-    // Its session ends within twice its TTL; nobody has the lock for the lock-delay after that.
+    // The session expires within twice its TTL, followed by the lock-delay.
     let latest = TTL * 2 + lock_delay + SLACK * 2;
     pair.works("second", latest + LONG);
     let moved = cut.elapsed();

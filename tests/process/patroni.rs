@@ -1,4 +1,4 @@
-//! Debian's Patroni, as it is, with its `consul:` section: two PostgreSQL servers of which one at a time may write.
+//! Debian's Patroni, unmodified, with its `consul:` section: two PostgreSQL servers of which one at a time may write.
 //!
 //! `MUSTER_PATRONI_KILLS` says how often the primary is killed. The default is 2.
 
@@ -16,33 +16,32 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Patroni's `ttl`: how long its leader key outlives its primary's last sign of life. It asks for sessions of half of
-/// it, because a session of Consul's ends after twice its TTL, and so does one of ours unless `session_ttl_multiplier`
-/// says otherwise. It must not: the old primary has `loop_wait` and twice `retry_timeout` to notice that it is alone,
-/// which together are Patroni's `ttl` at least.
+/// Patroni's `ttl`: how long the leader key outlives the primary's last renewal. Patroni requests sessions of half of
+/// it, because a session expires after twice its TTL. `session_ttl_multiplier` must not shorten that: the old primary
+/// needs `loop_wait` plus twice `retry_timeout` to notice that it is isolated.
 const TTL: Duration = Duration::from_secs(8);
 
-/// How often its primary renews: the key goes this much before [`TTL`] is over, on average half. The standby is woken
-/// by the key's end only with 2 s or more; with 1 s it looks once a second.
+/// The primary's renewal interval: the key expires up to this much before [`TTL`], on average half. The standby blocks
+/// on the key only with 2 s or more; with 1 s it polls every second.
 const LOOP_WAIT: Duration = Duration::from_secs(2);
 
-/// How late a leader may end a session at most.
+/// Maximum delay of a session's expiry at the leader.
 const LATE: Duration = Duration::from_millis(250);
 
-/// What a busy machine may take to end it and to tell us.
+/// Allowance for a busy host to expire the session and notify us.
 const BUSY: Duration = Duration::from_secs(3);
 
-/// What the standby may take to have the key once it is free: to be woken, and to compare its log with others'. It
-/// takes 20 ms on a machine that has nothing else to do.
+/// Time for the standby to acquire the freed key: to wake up, and to compare its log with the others'. It takes 20 ms
+/// on an idle host.
 const REACTION: Duration = Duration::from_secs(3);
 
-/// What it may take from there to be promoted and to be seen: 100 ms.
+/// Time from then until the promotion is observed; usually 100 ms.
 const PROMOTION: Duration = Duration::from_secs(8);
 
-/// Where Patroni keeps who leads.
+/// Patroni's leader key.
 const LEADER: &str = "/v1/kv/service/cluster/leader";
 
-/// What bootstrapping, copying and rewinding may take.
+/// Timeout for bootstrapping, cloning and rewinding.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Where PostgreSQL's programs are, or `None` if the test is skipped.
@@ -60,7 +59,7 @@ fn installed() -> Option<PathBuf> {
     newest
 }
 
-/// The number of the user `postgres` (`-u`), or of its group (`-g`).
+/// The ID of the user `postgres` (`-u`), or of its group (`-g`).
 fn user(which: &str) -> Option<u32> {
     let output = Command::new("id").args([which, "postgres"]).output().ok()?;
     text(&output.stdout).trim().parse().ok()
@@ -113,7 +112,7 @@ impl Database {
         self.patroni = Some(command.spawn().expect("it runs"));
     }
 
-    /// The end of its machine: Patroni and PostgreSQL at once, without a word to anybody.
+    /// Emulates a host failure: kills Patroni and PostgreSQL at once.
     fn kill(&mut self) {
         let postmaster = fs::read_to_string(self.folder.join("data/postmaster.pid")).unwrap_or_default();
         if let Some(mut patroni) = self.patroni.take() {
@@ -121,12 +120,12 @@ impl Database {
             patroni.wait().expect("our own child");
         }
         if let Some(pid) = postmaster.lines().next().and_then(|line| line.trim().parse().ok()).and_then(Pid::from_raw) {
-            // It may have ended by itself.
+            // It may have exited already.
             let _ = kill_process(pid, Signal::KILL);
         }
     }
 
-    /// What PostgreSQL answers; `None` if it does not.
+    /// PostgreSQL's result; `None` if it does not respond.
     fn ask(&self, question: &str) -> Option<String> {
         let mut command = Command::new(self.bin.join("psql"));
         command.args(["-h", &self.address, "-U", "postgres", "-At", "-c", question]).env("PGCONNECT_TIMEOUT", "2");
@@ -151,12 +150,12 @@ impl Drop for Database {
     }
 }
 
-/// What became of the leader key, and when: whose it was from then on.
+/// The history of the leader key: each change's time and new holder.
 #[derive(Default)]
 struct Record(Mutex<Vec<(Instant, Option<String>)>>);
 
 impl Record {
-    /// Follows the key until it is over.
+    /// Watches the key until `over` is set.
     fn keep(&self, agent: &str, over: &AtomicBool) {
         let mut seen = 0;
         while !over.load(Ordering::SeqCst) {
@@ -172,33 +171,33 @@ impl Record {
         }
     }
 
-    /// How long after `killed` the key went, and how long after it was another's.
+    /// How long after `killed` the key was released, and how long until it had a new holder.
     fn after(&self, killed: Instant) -> Option<[Duration; 2]> {
         let all = self.0.lock().expect("nobody panics");
         let later = || all.iter().filter(|(at, _)| *at >= killed);
         let taken = later().find(|(_, holder)| holder.is_some())?.0 - killed;
-        // When the next one is quick, only that is seen.
+        // A quick successor hides the release.
         let freed = later().next()?.0 - killed;
         Some([freed, taken])
     }
 }
 
-/// What happened after a primary was killed.
+/// The timing of a failover.
 #[derive(Debug, Clone, Copy)]
 struct TakeOver {
-    /// Its leader key went.
+    /// Until the leader key was released.
     freed: Duration,
-    /// The standby had it.
+    /// Until the standby acquired it.
     taken: Duration,
-    /// The standby was primary.
+    /// Until the standby was primary.
     promoted: Duration,
 }
 
-/// Two of them, and one who looks all the while whether both may write.
+/// Two databases, and a monitor that checks whether both accept writes.
 struct Pair {
     record: Record,
     databases: [Mutex<Database>; 2],
-    /// Addresses do not change: who looks need not wait for who kills.
+    /// Addresses do not change, so the monitor need not synchronise with the killer.
     watched: [Database; 2],
     looks: AtomicUsize,
     both: AtomicUsize,
@@ -206,7 +205,8 @@ struct Pair {
 }
 
 impl Pair {
-    /// Looks until it is over. Who is primary before and after the other one was, was so while the other one was too.
+    /// Polls until the test ends. If one is primary both before and after the other is seen as primary, both were at
+    /// once.
     fn look(&self) {
         let [a, b] = &self.watched;
         while !self.over.load(Ordering::SeqCst) {
@@ -224,7 +224,7 @@ impl Pair {
         self.watched.iter().map(Database::said).collect()
     }
 
-    /// Whether the other one follows this primary, and its Patroni would have it take over.
+    /// Whether the standby replicates from this primary, and its Patroni would promote it.
     fn follows(&self, primary: usize) -> bool {
         let other = &self.watched[1 - primary];
         let question =
@@ -235,7 +235,7 @@ impl Pair {
             && http::call(&format!("{}:8008", other.address), &ready).is_ok_and(|answer| answer.status == 200)
     }
 
-    /// Kills the primary; how the other one took over.
+    /// Kills the primary, and times the failover.
     fn fail_over(&self, primary: usize) -> TakeOver {
         let other = 1 - primary;
         eventually("the standby follows", TIMEOUT, || self.follows(primary), || self.said());
@@ -255,7 +255,7 @@ impl Pair {
     }
 }
 
-/// Ends the looking also when the test fails.
+/// Stops the monitor even if the test fails.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -271,7 +271,7 @@ fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
     let site = Site::new("patroni");
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1", "-hcl=session_ttl_min = \"1s\""]).started();
     eventually("it takes writes", LONG, || agent.put("a", "1"), || agent.said());
-    // Below the folder of all, which the user postgres can enter.
+    // Under the system's temporary directory, which the user postgres can enter.
     let root = std::env::temp_dir().join(format!("muster-patroni-{}", std::process::id()));
     let database = |number| Database::new(&site, &root, &bin, &agent, number);
     let pair = Pair {
@@ -312,7 +312,7 @@ fn patroni_finds_the_shortest_ttl_where_it_looks_for_it() {
     }
     let site = Site::new("patroni-ttl");
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
-    // Its own code, which wants a session of 4 s where 10 s is the least: it asks the agent for that, and makes one.
+    // Patroni's own code wants a 4 s session. It reads the agent's minimum TTL (10 s), and creates a session with that.
     let script = format!(
         "from patroni.dcs.consul import Consul\n\
          c = Consul({{'scope': 's', 'name': 'n', 'host': '{}', 'ttl': 8, 'loop_wait': 1, 'retry_timeout': 3, 'namespace': 'x'}})\n\

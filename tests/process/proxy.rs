@@ -206,7 +206,7 @@ fn commands_open_ports_and_go_on_without_their_agent() {
     }
     backend(&agent, "b", greet_and_echo);
     let socket = std::env::temp_dir().join(format!("muster-proxy-{}.sock", std::process::id()));
-    // As a proxy that was killed leaves it.
+    // A stale socket, as left by a killed proxy.
     drop(std::os::unix::net::UnixListener::bind(&socket));
     let mut proxy = KilledAtTheEnd(
         muster().args(["proxy", "-service=db", "-tag=b", "-http-addr", &agent.http, "-listen"]).arg(&socket).spawn().unwrap(),

@@ -1,5 +1,4 @@
-//! Clients whose servers were rebuilt: they still ask for what is newer than an index that the new cluster has never
-//! reached.
+//! Clients whose servers were rebuilt: they block on an index that the new cluster has never reached.
 
 use super::cluster::Cluster;
 use super::{Agent, LONG, Site, eventually, text};
@@ -7,7 +6,7 @@ use crate::http::{Request, call};
 use std::thread;
 use std::time::Duration;
 
-/// An index of the cluster that is no more.
+/// An index of the old cluster.
 const FORMER: u64 = 500_000;
 
 /// Blocking reads of every kind.
@@ -52,7 +51,7 @@ fn a_watcher_of_a_former_cluster_is_answered_at_once_by_every_agent_in_every_mod
     cluster.servers.iter().for_each(ends_streams);
 }
 
-/// A stream of changes cannot go on behind that index either.
+/// A change stream cannot resume from that index either.
 fn ends_streams(agent: &Agent) {
     for mode in ["", "&stale"] {
         let headers = vec![("Last-Event-ID".to_owned(), FORMER.to_string())];
@@ -62,7 +61,7 @@ fn ends_streams(agent: &Agent) {
     }
 }
 
-/// After such a restore the indexes are ahead of the log: what clients were shown is not waited for there.
+/// After such a restore the indexes are ahead of the log, so reads must not wait for the log to reach them.
 #[test]
 fn what_a_server_holds_is_at_hand_after_a_restore_of_higher_indexes() {
     let site = Site::new("at-hand");

@@ -1,9 +1,9 @@
-//! An agent that cannot do what it is told does not start, and says what to do.
+//! An agent with an unusable configuration or data directory does not start, and explains the fix.
 
 use super::{Agent, LONG, Site, eventually, is_file, muster, text};
 use std::fs;
 
-/// What an agent says that ends by itself; it must not end well.
+/// The output of an agent that must exit with an error.
 fn refusal(agent: &Agent) -> String {
     let output = muster().arg("agent").args(&agent.flags).output().expect("the binary runs");
     assert_eq!(output.status.code(), Some(1), "{:?}: {}", agent.flags, text(&output.stderr));
@@ -60,7 +60,7 @@ fn a_port_or_folder_in_use_is_named() {
     assert_eq!(running.value("a").as_deref(), Some("1"));
 }
 
-/// Every byte that was durable counts: one changed in the middle of the log is damage and not a torn tail.
+/// A changed byte in the durable middle of the log is corruption, not a torn tail.
 #[test]
 fn a_log_damaged_in_the_middle_refuses_the_start_and_names_file_and_offset() {
     let site = Site::new("damage");
@@ -104,7 +104,7 @@ fn a_data_directory_that_is_damaged_or_of_a_newer_release_is_named() {
     assert_says(&refusal(&agent), &["layout 99", "newer"]);
 }
 
-/// A server is its id and its log: without either it would be another, and break what the first one promised.
+/// A server is its ID and its log: without either it would be a new server, and break the old one's promises.
 #[test]
 fn a_server_whose_identity_or_log_is_gone_does_not_start_as_another() {
     let site = Site::new("gone");
@@ -129,7 +129,7 @@ fn a_server_whose_identity_or_log_is_gone_does_not_start_as_another() {
     eventually("the write is still there", LONG, || back.value("a").as_deref() == Some("1"), || back.said());
 }
 
-/// A larger write would fit the log and not the way to the other servers, and hold up everything behind it.
+/// A larger write would fit the log but could not be replicated, and would block all later writes.
 #[test]
 fn a_value_size_that_cannot_be_replicated_is_refused() {
     let site = Site::new("value-size");

@@ -1,5 +1,5 @@
-//! Services that are registered, checked, hidden when they fail, and there again after whatever happens to their agent
-//! and to the servers.
+//! Services are registered, checked, hidden when they fail, and restored after failures of their agent and of the
+//! servers.
 
 use super::cluster::Cluster;
 use super::{Agent, LONG, Site, eventually};
@@ -11,18 +11,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What a change takes at most to be seen everywhere. Consul's users are used to a second or two; a busy machine is
-/// given more.
+/// Time for a change to be visible everywhere. Consul's users expect a second or two; a busy host gets more.
 const SEEN: Duration = Duration::from_secs(10);
 
 impl Agent {
-    /// Asks for a change; panics unless it is made.
+    /// Sends a write, and panics unless it succeeds.
     pub(super) fn change(&self, path: &str, body: &str) {
         let answer = self.call("PUT", path, Some(body), Duration::from_secs(12)).unwrap_or_else(|e| panic!("{path}: {e}{}", self.said()));
         assert_eq!(answer.status, 200, "{path}: {}{}", String::from_utf8_lossy(&answer.body), self.said());
     }
 
-    /// How many healthy instances of the service this agent answers; `None` if it does not.
+    /// The number of healthy instances that this agent returns; `None` if it does not respond.
     pub(super) fn healthy(&self, service: &str) -> Option<usize> {
         self.json(&format!("/v1/health/service/{service}?passing"))?.as_array().map(Vec::len)
     }
@@ -37,7 +36,7 @@ impl Agent {
     }
 }
 
-/// A server that answers every request with 200, or with 503 while it is ill.
+/// A server that responds with 200, or with 503 while it is unhealthy.
 struct Endpoint {
     address: String,
     well: Arc<AtomicBool>,
@@ -126,7 +125,7 @@ fn what_is_taken_out_of_the_catalog_by_hand_is_put_back() {
     eventually("it is there", SEEN, || cluster.other.healthy("web") == Some(1), || cluster.said());
     cluster.other.change("/v1/catalog/deregister", r#"{"Node":"n4","ServiceID":"web"}"#);
     eventually("it is gone", SEEN, || cluster.other.healthy("web") == Some(0), || cluster.said());
-    // The next full sync may be two minutes away; that of an agent that starts is not.
+    // The next full sync may be two minutes away, but a restarted agent syncs at once.
     cluster.client.kill();
     cluster.client.start();
     eventually("it is back", LONG, || cluster.other.healthy("web") == Some(1), || cluster.said());
@@ -146,7 +145,7 @@ fn heartbeats_that_say_the_same_are_not_in_the_log() {
         agent.change("/v1/agent/check/pass/service:web?note=fine", "");
     }
     println!("1,000 heartbeats in {:?}", began.elapsed());
-    // The leader and the agent's own sync have a word to say now and then.
+    // The leader and the agent's own sync write an occasional entry.
     let written = agent.last_log_index() - before;
     assert!(written < 20, "{written} entries{}", agent.said());
     assert_eq!(index(&agent), seen, "{}", agent.said());

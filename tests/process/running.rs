@@ -149,7 +149,7 @@ fn a_frozen_http_service_turns_critical_without_a_check_option() {
 #[test]
 fn a_draining_service_runs_until_the_time_is_over_or_a_second_signal_comes() {
     let (agent, _site) = serving("drain");
-    // The exit code tells which signal reached the service.
+    // The exit code shows which signal reached the service.
     for (drain, second, code) in [("-drain=1h", Some(Signal::TERM), 143), ("-drain=100ms", None, 130)] {
         let mut child = run(&agent, &["-service=web", drain], "exec sleep 600");
         eventually("it is healthy", LONG, || agent.healthy("web") == Some(1), || agent.said());

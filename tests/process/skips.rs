@@ -1,4 +1,4 @@
-//! A skipped test is seen, and fails where everything has to run.
+//! A skipped test is reported, and fails where skips are forbidden.
 
 use super::text;
 use crate::skip::{NO_SKIP, WITHOUT};

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Writes of the old cluster: its indexes are ahead of a young one's.
+/// Writes to the old cluster, so that its indexes are ahead of a new one's.
 const WRITES: u32 = 300;
 
 fn index(answer: &Answer) -> u64 {
@@ -25,7 +25,7 @@ fn list(agent: &Agent, path: &str) -> Vec<Value> {
     agent.json(path).and_then(|list| list.as_array().cloned()).unwrap_or_default()
 }
 
-/// A cluster of one whose archive others are given.
+/// A single-server cluster whose archive is restored elsewhere.
 fn old(site: &Site) -> Agent {
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
     eventually("it takes writes", LONG, || agent.put("app/a", "old"), || agent.said());
@@ -55,7 +55,7 @@ fn lock(agent: &Agent, node: &str, key: &str) -> String {
     session
 }
 
-/// An archive of keys, nodes, an instance and two locks: one of an agent's node, one of a node from outside.
+/// An archive of keys, nodes, an instance and two locks: one of an agent's node, one of an external node.
 fn archive(site: &Site, file: &Path) -> [String; 2] {
     let mut agent = old(site);
     (0..WRITES).for_each(|number| assert!(agent.put("app/count", &number.to_string())));
@@ -68,7 +68,7 @@ fn archive(site: &Site, file: &Path) -> [String; 2] {
     sessions
 }
 
-/// Waits for news of what `path` names, again and again, until it is of the restored state; when that came.
+/// Repeats a blocking query on `path` until it returns the restored state. Returns that response and its time.
 fn follow_queries(http: &str, path: &str) -> (Answer, Instant) {
     let ask = |seen: u64| {
         let mark = if path.contains('?') { '&' } else { '?' };
@@ -85,7 +85,7 @@ fn follow_queries(http: &str, path: &str) -> (Answer, Instant) {
     }
 }
 
-/// Starts readers at several agents, and returns once all of them wait for news.
+/// Starts readers at several agents, and returns once all of them are blocked.
 fn wait_for_news(cluster: &Cluster) -> Vec<(&'static str, thread::JoinHandle<(Answer, Instant)>)> {
     let server = &cluster.servers[1];
     let asked = [
@@ -143,7 +143,7 @@ fn a_restore_on_another_cluster_tells_every_client_that_is_connected() {
         };
         assert!(text(&answer.body).contains(update), "{path}: {}", text(&answer.body));
     }
-    // The stream names the index to go on from, behind a new look at the keys.
+    // The stream names the index to resume from, after the keys are read again.
     follower.ends();
     let told = follower.told();
     let at = told.find("event: gap").unwrap_or_else(|| panic!("{told}"));
@@ -161,8 +161,7 @@ fn a_restore_on_another_cluster_tells_every_client_that_is_connected() {
     catalog_is_of_this_cluster(&cluster, &of_agent, &of_ext);
 }
 
-/// The nodes of the other cluster that have the names of this one's make room; what came from outside stays, and a lock
-/// of it too.
+/// Restored nodes that share a name with this cluster's are replaced; external nodes and their locks stay.
 fn catalog_is_of_this_cluster(cluster: &Cluster, of_agent: &str, of_ext: &str) {
     let client = &cluster.client;
     for agent in cluster.everyone() {
@@ -204,7 +203,7 @@ fn a_holder_whose_lock_a_restore_takes_away_is_told() {
     assert_eq!((status.and_then(|status| status.code()), lines("told")), (Some(1), 1));
 }
 
-/// Archives that are none, by what a restore says of them.
+/// Invalid archives, with the error that a restore reports.
 fn damaged(whole: &[u8]) -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let flipped = |at: usize| {
         let mut bytes = whole.to_vec();
@@ -232,7 +231,7 @@ fn damaged(whole: &[u8]) -> Vec<(&'static str, Vec<u8>, &'static str)> {
     others.into_iter().chain(somewhere).collect()
 }
 
-/// Another product's: as tar makes it, with files of the same names.
+/// Another product's archive: a tar file with the same file names.
 fn foreign(folder: &Path) -> Vec<u8> {
     let from = folder.join("foreign");
     fs::create_dir_all(&from).expect("a folder");
@@ -270,7 +269,7 @@ fn a_damaged_archive_is_refused_whole_by_the_command_and_by_the_servers() {
         assert!(answer.status == 500 && text(&answer.body).contains(why), "{what}: {} {}", answer.status, text(&answer.body));
         println!("{what}: {}", text(&answer.body).trim());
     }
-    // One whose sender goes away.
+    // An upload whose sender disconnects.
     let mut half = TcpStream::connect(&agent.http).expect("the agent listens");
     write!(half, "PUT /v1/snapshot HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", whole.len()).expect("sent");
     half.write_all(&whole[..whole.len() - 100]).expect("sent");

@@ -1,4 +1,4 @@
-//! Servers that are stopped in order, one after the other, while others go on asking them.
+//! Servers are shut down gracefully, one after the other, while requests continue.
 
 use super::load::Load;
 use super::{Agent, LONG, Site, eventually};
@@ -9,10 +9,10 @@ fn all_said(agents: &[Agent]) -> String {
     agents.iter().map(Agent::said).collect()
 }
 
-/// More than a server takes for its last requests (5 s) and for handing over, on a busy machine.
+/// More than a server needs to drain requests (5 s) and transfer leadership, on a busy host.
 const STOPPED: Duration = Duration::from_secs(15);
 
-/// Eight writers: enough for some writes to be under way in a server whenever it is told to stop.
+/// Eight writers, so that some writes are in flight whenever a server is stopped.
 #[test]
 fn servers_that_are_stopped_in_turn_fail_no_write_of_client_agents() {
     let site = Site::new("stopping");

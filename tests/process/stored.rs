@@ -1,5 +1,5 @@
-//! What users stored with a release opens whole in this one: data directories, an archive and an export made by
-//! `fbae89b`, and what that answered.
+//! This release reads the data of an earlier one: data directories, an archive and an export written by `fbae89b`,
+//! compared with its recorded responses.
 
 use super::{Agent, LONG, Site, eventually, text};
 use crate::http::{Request, call};
@@ -10,9 +10,9 @@ use std::time::Duration;
 
 const RELEASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/fbae89b");
 
-/// Fields that each life of an agent decides anew.
+/// Fields that change with each start of an agent.
 const NEW_IN_EACH_LIFE: [&str; 5] = ["ModifyIndex", "CreateIndex", "LockIndex", "Coord", "Definition"];
-/// How a check stands depends on how long its agent was away.
+/// A check's status depends on how long its agent was down.
 const OF_A_CHECK: [&str; 2] = ["Status", "Output"];
 
 fn without(value: Value, fields: &[&str]) -> Value {
@@ -26,13 +26,13 @@ fn without(value: Value, fields: &[&str]) -> Value {
     }
 }
 
-/// What the agent answers to the question that stands in the release's record under this name.
+/// The agent's response to the request recorded under this name.
 fn answer(agent: &Agent, name: &str) -> Option<Value> {
     let stored = |path: &str| Some(without(agent.json(path)?, &NEW_IN_EACH_LIFE));
     match name {
         "kv" => {
             let entries = agent.json("/v1/kv/?recurse")?;
-            // It tells that the agent takes writes.
+            // It only shows that the agent accepts writes.
             Some(entries.as_array()?.iter().filter(|entry| entry["Key"] != "ready").cloned().collect())
         }
         "services" => agent.json("/v1/catalog/services"),
@@ -52,7 +52,7 @@ fn answer(agent: &Agent, name: &str) -> Option<Value> {
     }
 }
 
-/// Waits until the agent answers all of these as the release did.
+/// Waits until all of these responses match those of the earlier release.
 fn same_answers(agent: &Agent, wanted: &Map<String, Value>, chosen: impl Fn(&str) -> bool) {
     for (name, value) in wanted.iter().filter(|(name, _)| chosen(name)) {
         let differs = || format!("\n{name}: stored {value}\nanswered {:?}{}", answer(agent, name).map(|v| v.to_string()), agent.said());
@@ -91,7 +91,7 @@ fn what_was_stored_with_the_release_opens_whole() {
     let restore = Request { method: "PUT".to_owned(), body: Some(archive), ..Request::get("/v1/snapshot", Duration::from_secs(30)) };
     let restored = call(&fresh.http, &restore).expect("an answer");
     assert_eq!(restored.status, 200, "{}", text(&restored.body));
-    // The rest is about the agents of the cluster it was made in.
+    // The rest concerns the agents of the original cluster.
     same_answers(&fresh, of_server, |name| ["kv", "queries", "sessions", "cache", "autopilot"].contains(&name));
     let imported = fresh.command(&["kv", "import"], &[&format!("@{}", stored.join("export.json").display())]);
     assert!(imported.status.success(), "{}", text(&imported.stderr));

@@ -1,4 +1,5 @@
-//! Which certificates are trusted, and what a start, `validate` and `reload` do about faulty ones. openssl makes them.
+//! Which certificates are trusted, and how startup, `validate` and `reload` handle invalid ones. openssl generates
+//! them.
 
 use super::{Agent, LONG, Site, eventually, muster, text};
 use muster::agent::read_certificates;
@@ -25,7 +26,7 @@ make() {
 const USUAL: &str = "make ca - prime256v1 $CA; make own ca prime256v1 $USES";
 const VERIFY: &str = "verify_incoming = true\nverify_server_hostname = true\n";
 
-/// A folder of certificates.
+/// A directory of certificates.
 struct Pki(PathBuf);
 
 impl Pki {
@@ -44,7 +45,7 @@ impl Pki {
         TlsFiles { ca_file, ca_path: Some(self.0.join("more")), identity, verify_incoming: true, ..TlsFiles::default() }
     }
 
-    /// Two agents with the certificate `own` meet in mTLS.
+    /// Runs an mTLS handshake between two agents with the certificate `own`.
     fn handshake(&self) -> Result<(), String> {
         let server_name = "server.dc1.consul".to_owned();
         let settings =
@@ -52,7 +53,7 @@ impl Pki {
         let tls = AgentTls::new(TlsSetup::load::<Tokio>(&settings, true, &read_certificates).map_err(|error| error.to_string())?);
         Tokio::block_on(async {
             let (near, far) = tokio::io::duplex(64 << 10);
-            // A server that refuses reads on until its caller closes.
+            // A server that rejects the handshake keeps reading until the client closes.
             let calling = async { tls.call(near, [10, 0, 0, 1].into(), "dc1").await.map(drop) };
             let (called, accepted) = futures_util::future::join(calling, tls.accept_agent(far)).await;
             called.and_then(|()| accepted.map(drop).map_err(|refused| refused.to_string()))
@@ -74,7 +75,7 @@ fn server(site: &Site, file: &str) -> Agent {
     server
 }
 
-/// Whether the reload succeeded, and what it told its caller on standard error.
+/// Whether the reload succeeded, and its standard error.
 fn reload(agent: &Agent) -> (bool, String) {
     let reloaded = agent.command(&["reload"], &[]);
     (reloaded.status.success(), text(&reloaded.stderr))

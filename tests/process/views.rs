@@ -1,4 +1,4 @@
-//! What a client agent answers from the views it holds, while servers come and go.
+//! Reads from a client agent's cached views, while servers fail and return.
 
 use super::cluster::Cluster;
 use super::{Agent, LONG, SOON, eventually, text};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::thread;
 use std::time::Duration;
 
-/// Registers until it is taken: a write that is under way when its server goes has an unknown outcome.
+/// Retries until it succeeds: a write that is in flight when its server dies has an unknown outcome.
 fn register(agent: &Agent, body: Value) {
     let put = || agent.call("PUT", "/v1/catalog/register", Some(&body.to_string()), Duration::from_secs(12));
     eventually("the registration is taken", LONG, || put().is_ok_and(|answer| answer.status == 200), || agent.said());
@@ -49,7 +49,7 @@ fn a_copy_tells_no_lower_index_than_the_servers_did_in_its_place() {
     let absent = |more: &str| read(&cluster.client, &format!("/v1/health/service/absent?cached{more}"), "");
     eventually("there is a copy", LONG, || absent("").header("X-Cache") == Some("HIT"), || cluster.said());
     let before = index(&absent(""));
-    // This raises the index of a service that is not there, and changes nothing in its copy.
+    // This raises the index of a missing service, without changing its cache entry.
     register(&cluster.client, instance(1, "passing"));
     let fetched = absent("&stale&max_stale=1ns");
     assert!(fetched.header("X-Cache") == Some("MISS") && index(&fetched) > before, "{} after {before}", index(&fetched));
@@ -126,11 +126,12 @@ fn a_view_moves_to_another_server_and_without_any_answers_with_its_age() {
     eventually("the view follows again", LONG, || rows(&cached(&cluster.client)) == 5, || cluster.said());
 }
 
-/// With all servers known to be dead, what cannot be answered is refused at once, and who takes any age has the view.
+/// With all servers known to be dead, requests that need one fail at once, and reads that accept any age get the cached
+/// view.
 fn a_client_without_servers_does_not_wait(client: &Agent) {
     let is_refusal = |answer: &Answer| (answer.status, text(&answer.body)) == (500, "No known Consul servers".to_owned());
     // The shortest wait that must not happen is the 1 s for a view to be filled. A wait makes every attempt slow and a
-    // busy machine only some, so one quick attempt shows that there is none.
+    // busy host only some, so one quick attempt shows that there is none.
     let is_quick = |answer: &Answer| answer.took < Duration::from_secs(1);
     let knows = || Some(read(client, "/v1/kv/a", "")).is_some_and(|answer| is_refusal(&answer) && is_quick(&answer));
     eventually("gossip knows that all are dead", LONG, knows, || client.said());

@@ -1,4 +1,4 @@
-//! Commands that wait and try again, across a restart of their agent and while the cluster has no leader.
+//! Commands that wait and retry, across a restart of their agent and while the cluster has no leader.
 
 use super::cluster::Cluster;
 use super::{Agent, LONG, Site, eventually, muster, text};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-/// What was begun before something happened to the agent.
+/// The commands that were started before the fault.
 struct Waiting {
     folder: PathBuf,
     watch: Child,
@@ -17,11 +17,11 @@ struct Waiting {
     monitor: Child,
 }
 
-/// Longer than the agents are gone: the lock survives.
+/// Longer than the outage, so the lock survives.
 const TTL: &str = "-ttl=90s";
 
 impl Waiting {
-    /// Starts every command that goes on for as long as nobody ends it.
+    /// Starts every command that runs until it is stopped.
     fn begin(folder: &Path, agent: &Agent) -> Waiting {
         // A session needs its node in the catalog, which may come after the first write.
         let is_registered = || {
@@ -56,8 +56,7 @@ impl Waiting {
         fs::read_to_string(self.folder.join("waiting.log")).unwrap_or_default() + &agent.said()
     }
 
-    /// That all of them are still at work now that the agent serves again, and that the watch runs its command for the
-    /// next change.
+    /// Asserts that all of them still run now that the agent is back, and that the watch fires on the next change.
     fn goes_on(&mut self, agent: &Agent) {
         eventually("it takes writes", LONG, || agent.put("a", "2"), || self.said(agent));
         let took = eventually("the watch has seen the next value", LONG, || self.has_seen("\"Mg==\""), || self.said(agent));
@@ -88,12 +87,12 @@ fn commands_that_wait_outlive_a_restart_of_their_agent() {
     eventually("it takes writes", LONG, || agent.put("a", "1"), || agent.said());
     let mut waiting = Waiting::begin(&site.folder, &agent);
     agent.kill();
-    // One that waits for a lock is at it while there is no agent.
+    // A lock waiter that starts while the agent is down.
     let mut contender = muster();
     contender.args(["lock", &format!("-http-addr={}", agent.http), "x", "echo next"]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let refused = contender.output().expect("the binary runs");
     assert_eq!(refused.status.code(), Some(1), "the first question has to be answered");
-    // Longer than the first pause of each.
+    // Longer than each command's first backoff.
     std::thread::sleep(Duration::from_secs(3));
     agent.start();
     let ended = waiting.monitor.wait().expect("our own child");
@@ -110,7 +109,7 @@ fn commands_that_wait_outlive_the_loss_of_their_leader() {
     let agent = &cluster.client;
     eventually("it takes writes", LONG, || agent.put("a", "1"), || cluster.said());
     let mut waiting = Waiting::begin(&cluster.site.folder, agent);
-    // Two of three servers stand still: there is no leader.
+    // Two of three servers are frozen, so there is no leader.
     let stopped: Vec<usize> = (0..3).filter(|server| *server != (leader + 1) % 3).collect();
     stopped.iter().for_each(|server| cluster.servers[*server].signal(Signal::STOP));
     std::thread::sleep(Duration::from_secs(8));

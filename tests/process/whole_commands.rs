@@ -1,4 +1,4 @@
-//! Commands that start others, which must not outlive them: under `muster lock`, `muster run` and `muster watch`.
+//! Child processes must not outlive `muster lock`, `muster run` and `muster watch`.
 
 use super::{Agent, LONG, Site, eventually, muster, text};
 use rustix::process::{Pid, Signal, kill_process};
@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-/// What a command may start that its process group does not hold, or that is deaf to some signals.
+/// Descendants that leave the process group, or that ignore some signals.
 const PARTS: [(&str, &str); 4] = [
     ("in the background", "sleep 600 & echo $! >> $J; wait"),
     ("in another session", "setsid sleep 600 & echo $! >> $J; wait"),
@@ -42,7 +42,7 @@ impl Scene {
         command
     }
 
-    /// Starts it, and waits until its command has written down the number of what it started.
+    /// Starts the command, and waits until it has recorded the PID of its child.
     fn begun(&self, mut command: Command) -> (Child, Pid) {
         let _ = fs::remove_file(self.journal());
         let child = command.spawn().expect("the binary runs");
@@ -56,7 +56,7 @@ fn pid(id: u32) -> Pid {
     i32::try_from(id).ok().and_then(Pid::from_raw).expect("the id of a process")
 }
 
-/// Whether a process works: one that has ended and that nobody has reaped does not.
+/// Whether a process is running. A zombie is not.
 fn works(id: Pid) -> bool {
     let stat = fs::read_to_string(format!("/proc/{}/stat", id.as_raw_nonzero())).unwrap_or_default();
     stat.rsplit(')').next().is_some_and(|rest| !rest.is_empty() && !rest.trim_start().starts_with('Z'))

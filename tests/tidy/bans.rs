@@ -1,4 +1,4 @@
-//! What may not be named where: clocks, chance, sockets, locks and unordered maps.
+//! Paths that are banned, and where: clocks, randomness, sockets, locks and unordered maps.
 
 use super::Breach;
 use super::layers::is_sans_io;
@@ -8,16 +8,16 @@ use proc_macro2::TokenTree;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
-/// The production side of the Runtime: the one place that touches the world.
+/// The production `Runtime`: the only module that does real I/O.
 const DOOR: &str = "src/runtime/tokio";
 
 /// Where the production agent is started.
 const START: &str = "src/agent/production";
 
-/// What the floors above the door may take from tokio besides its IO traits: these behave the same on both sides.
+/// What the layers above the runtime may use from tokio besides its I/O traits. These behave the same in the simulator.
 const SHARED_WITH_TOKIO: [&str; 7] = ["mpsc", "oneshot", "Mutex", "OwnedMutexGuard", "Notify", "Semaphore", "OwnedSemaphorePermit"];
 
-/// Paths nobody names outside the door, and why.
+/// Paths banned outside the production runtime, with the reason.
 const AMBIENT: [(&str, &str); 25] = [
     ("std::time::Instant", "ask Runtime::now"),
     ("std::time::SystemTime", "ask Runtime::wall"),
@@ -46,7 +46,7 @@ const AMBIENT: [(&str, &str); 25] = [
     ("sim", "the product never imports the simulator"),
 ];
 
-/// Paths nobody names below the floors that may wait.
+/// Paths banned in the sans-IO layers.
 const WORLDLY: [(&str, &str); 8] = [
     ("tokio", "nothing below the runtime waits"),
     ("std::fs", "nothing below the runtime touches the disk"),
@@ -58,8 +58,7 @@ const WORLDLY: [(&str, &str); 8] = [
     ("std::sync::mpsc", "nothing below the runtime waits"),
 ];
 
-/// Everything named where it may not be. Tests above the door may run on tokio and real sockets: that is the side
-/// they test.
+/// All uses of banned paths. Tests above the runtime may use tokio and real sockets, because that is what they test.
 pub fn breaches(source: &Source) -> Vec<Breach> {
     if source.path.starts_with(DOOR) {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! The checker must fail when the house is broken: small bad sources, each with what must be said of it.
+//! Tests of the checks themselves: small bad sources, each with its expected message.
 
 use super::source::Source;
 use super::{Breach, bans, comments, layers, names, sizes, skips, unique};

@@ -1,14 +1,14 @@
-//! What is read from disk or from another agent is tried with all of its values.
+//! Every type that is decoded from disk or the network has a round-trip test of all its values.
 
 use super::Breach;
 
-/// The start of every read: its first argument says what is read.
+/// The decoding calls. The first argument describes what is decoded.
 const READS: [&str; 2] = ["codec::decode(", "codec::decode_compact("];
-/// The test of all values; its argument says of what.
+/// The round-trip test. Its type argument is the tested type.
 const TEST: &str = "every_value_comes_back::<";
 
-/// Reads in these files, given as path and text, whose type no test makes values of. Such a test tries every variant
-/// with its optional parts empty and full, so a new field or variant needs none of its own.
+/// Decoding calls in these files (path and text) whose type has no round-trip test. That test covers every variant with
+/// its optional parts empty and full, so a new field or variant needs no test of its own.
 pub fn breaches(files: &[(String, String)]) -> Vec<Breach> {
     let tested: Vec<&str> = files.iter().flat_map(|(_, text)| text.split(TEST).skip(1)).filter_map(quoted).collect();
     let mut found = Vec::new();

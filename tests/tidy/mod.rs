@@ -19,7 +19,7 @@ use proptest::test_runner::TestRunner;
 use source::Source;
 use std::fmt;
 
-/// A rule broken at a place.
+/// A rule violation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Breach {
     /// File and line.
@@ -29,7 +29,7 @@ pub struct Breach {
 }
 
 impl Breach {
-    /// A breach at this line of a source.
+    /// A violation at this line of a source.
     pub fn at(source: &Source, line: usize, what: impl Into<String>) -> Breach {
         Breach { place: format!("{}:{line}", source.path), what: what.into() }
     }

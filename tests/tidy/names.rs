@@ -1,16 +1,16 @@
-//! Names of modules, types and functions that say nothing.
+//! Meaningless names of modules, types and functions.
 
 use super::Breach;
 use super::source::Source;
 use syn::visit::{self, Visit};
 
-/// Words that no name of ours contains.
+/// Words that no name may contain.
 const EMPTY_WORDS: [&str; 9] = ["manager", "helper", "helpers", "util", "utils", "common", "misc", "data", "info"];
 
-/// Runs of words that Consul's surface dictates, and where they come from: they may stand in any name.
+/// Word sequences that Consul's interface dictates, with their origin. They are allowed in any name.
 const DICTATED: [(&[&str], &str); 2] = [(&["data", "dir"], "the configuration key `data_dir`"), (&["info"], "the command `muster info`")];
 
-/// Names of ours that are on the list of words not to use.
+/// Names that contain a banned word.
 pub fn breaches(source: &Source) -> Vec<Breach> {
     let mut names = Names { source, found: Vec::new() };
     names.visit_file(&source.tree);

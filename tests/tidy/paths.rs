@@ -1,4 +1,4 @@
-//! Every path a source names, resolved through its imports and modules to where it begins: in our crate or in another.
+//! Every path that a source mentions, resolved through its imports and modules to its crate.
 
 use super::source::Source;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
@@ -15,7 +15,7 @@ pub struct Mention {
     pub line: usize,
     /// Whether everything below the path is imported.
     pub glob: bool,
-    /// Whether it stands in a module of tests.
+    /// Whether it is in a test module.
     pub in_tests: bool,
 }
 
@@ -110,7 +110,7 @@ impl Survey {
         self.found.push(Mention { path, line, glob, in_tests });
     }
 
-    /// Follows `crate`, `self`, `super` and the names of the innermost `scopes` scopes. A name may stand for another:
+    /// Follows `crate`, `self`, `super` and the names of the innermost `scopes` scopes. A name may alias another:
     /// `hops` bounds the chain.
     fn resolve(&self, path: &[String], scopes: usize, hops: usize) -> Vec<String> {
         let Some((first, rest)) = path.split_first() else { return Vec::new() };
@@ -158,7 +158,7 @@ impl Survey {
                     path.push(plain(ident));
                 }
                 TokenTree::Group(group) => {
-                    // `crate::{a, b}` in a macro: each of the group goes on from the path so far.
+                    // `crate::{a, b}` in a macro: each member of the group continues the path so far.
                     let prefix = if joined && group.delimiter() == Delimiter::Brace { std::mem::take(&mut path) } else { Vec::new() };
                     self.flush(&mut path, line);
                     self.scan_group(&prefix, group.stream());

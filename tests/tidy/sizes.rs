@@ -10,7 +10,7 @@ pub const MAX_FILE_LINES: usize = 500;
 /// Lines of a function, from its signature to its closing brace.
 pub const MAX_FUNCTION_LINES: usize = 70;
 
-/// Files and functions over the bounds.
+/// Files and functions over the limits.
 pub fn breaches(source: &Source) -> Vec<Breach> {
     let mut functions = Functions { source, found: Vec::new() };
     functions.visit_file(&source.tree);

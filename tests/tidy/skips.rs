@@ -1,4 +1,4 @@
-//! A test that does not run says so through `tests/support/skip.rs`, where CI counts it.
+//! Skips must go through `tests/support/skip.rs`, where CI counts them.
 
 use super::Breach;
 use super::source::Source;

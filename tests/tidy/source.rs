@@ -40,7 +40,7 @@ fn module_of(path: &str) -> Vec<String> {
     parts
 }
 
-/// Every Rust source below a folder of the repository; none if there is no such folder.
+/// Every Rust source under a directory of the repository; none if it does not exist.
 pub fn below(dir: &str) -> Vec<Source> {
     let root = root();
     let mut files = Vec::new();
@@ -55,7 +55,7 @@ pub fn text(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
-/// The repository, which cargo names to the tests it runs.
+/// The repository's root, which cargo passes to its tests.
 fn root() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from)
 }

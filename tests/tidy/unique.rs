@@ -21,7 +21,7 @@ fn is_of_tests(source: &Source) -> bool {
     source.module.iter().any(|module| OF_TESTS.contains(&module.as_str()) || module.ends_with("_tests"))
 }
 
-/// The types of a module and of those inside it, but for its tests.
+/// The types of a module and of those inside it, except its tests.
 fn declared(items: &[syn::Item]) -> Vec<(String, usize)> {
     let mut found = Vec::new();
     for item in items {

@@ -33,7 +33,7 @@ fn a_revocation_ends_what_waits_and_holds_through_an_outage() {
         ];
         let waiting = lines.map(|line| scope.spawn(move || agent.ask(secret, &line, "").status));
         let streams = ["GET /v1/kv/?stream", "GET /v1/agent/monitor"].map(|line| scope.spawn(move || agent.ask(secret, line, "")));
-        // One more wait, which ends by itself while the others go on.
+        // One more blocking query, which times out while the others continue.
         agent.ask(secret, "GET /v1/kv/?recurse&index=1&wait=500ms", "");
         assert!(!waiting.iter().any(|one| one.is_finished()) && !streams.iter().any(|one| one.is_finished()));
         server.must(ROOT, &format!("DELETE /v1/acl/token/{}", revoked.accessor), &Value::Null);
@@ -46,7 +46,7 @@ fn a_revocation_ends_what_waits_and_holds_through_an_outage() {
     assert!(unknown.status == 500 && text(&unknown.body).starts_with("cannot check the ACL token: No "), "{}", text(&unknown.body));
     server.start();
     denying.until("the token works again", || status(&denying, &kept.secret) == 200);
-    // The subscription, which confirms known tokens, may be back before gossip lets the agent ask about others.
+    // The subscription, which confirms known tokens, may be back before gossip lets the agent resolve others.
     denying.until("the revoked one is refused", || {
         let status = status(&denying, &revoked.secret);
         assert!(matches!(status, 403 | 500), "a revoked token got {status}");
@@ -78,7 +78,7 @@ fn each_registration_reaches_the_catalog_with_the_token_that_may_write_it() {
         ["service \"web\"", "service \"db\"", "node \"n2\""].map(|what| server.token(&format!("{what} {{ policy = \"write\" }}")));
     let files = r#"-hcl=node_meta { rack = "r7" } service { name = "db" } acl { enable_token_persistence = true }"#;
     let mut client = client(&site, 2, &[CLOSED, files]);
-    // The agent has no token yet: a service's own is enough for it to come and go.
+    // The agent has no token yet: the service's own is enough to register and deregister it.
     client.must(&web.secret, "PUT /v1/agent/service/register", &json!({"Name": "web", "Check": {"TTL": "1h"}}));
     client.until("web is there", || server.has("/v1/catalog/services", "web"));
     assert_eq!(client.ask(&db.secret, "PUT /v1/agent/service/register", r#"{"ID": "web", "Name": "db"}"#).status, 403);

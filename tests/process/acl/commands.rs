@@ -32,7 +32,7 @@ fn policies_roles_and_tokens_are_printed_in_consuls_columns() {
     assert!(why.ends_with("   p1 (by role r1): key_prefix \"app/\" { policy = \"write\" }\n"), "{why}");
     assert!(server.prints(&secret, "acl why key:write app/y", &[]).starts_with("Allowed"));
 
-    // Nothing is lost without a word.
+    // Nothing is dropped without a warning.
     assert_eq!(acl(&format!("token update -id={accessor} -description=d")), made.replace("Description:      ", "Description:      d"));
     assert!(acl(&format!("token update -id={accessor} -node-identity=n8:dc1")).contains("Warning: the token no longer has n9."));
     assert_eq!(server.run(ROOT, "acl policy create -name=p2 -format=xml", &[]).0, 1);

@@ -1,4 +1,4 @@
-//! The history and the gauge of a check, and who sees them.
+//! A check's history and gauge, and which tokens see them.
 
 use super::{CLOSED, ROOT, Site, client, server, text};
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 fn a_client_agent_tells_the_last_ten_changes_of_a_check() {
     let site = Site::new("check-history");
     let (server, client) = (server(&site, &[]), client(&site, 2, &[CLOSED]));
-    // Tokens need the same format level as histories, so it is in force from here on.
+    // Tokens need the same format level as histories, so it is active from here on.
     let of_nodes = server.token(r#"node_prefix "" { policy = "read" }"#).secret;
     let report = |service: &str, status: &str, output: &str| {
         let checks = json!([{"Name": "c", "ServiceID": service, "Status": status, "Output": output}, {"Name": "of-node"}]);

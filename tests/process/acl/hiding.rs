@@ -1,15 +1,15 @@
-//! What a token may not read shows in no answer, and a foreign web page changes nothing.
+//! No response reveals rows that a token may not read, and a cross-origin web page changes nothing.
 
 use super::{LONG, ROOT, Site, server, text};
 use crate::http::{self, Request};
 use serde_json::{Value, json};
 
-/// Routes whose answers tell of the agent itself, or of a moment, and not of rows.
+/// Routes whose responses describe the agent itself or a point in time, not rows.
 const OF_NO_ROWS: [&str; 2] = ["/v1/coordinate/datacenters", "/v1/acl/replication"];
 const PARAMETERS: [&str; 8] =
     ["", "stale", "cached", "node-meta=pin:7", "filter=ServiceMeta.pin==7", "filter=Meta.pin==7", "tag=hidden&near=db", "recurse&passing"];
 
-/// A transaction's answer tells the Raft index.
+/// A transaction's response includes the Raft index.
 fn without_index(body: &[u8]) -> String {
     let Ok(Value::Object(mut fields)) = serde_json::from_slice(body) else { return text(body) };
     fields.remove("Index");

@@ -1,4 +1,4 @@
-//! `muster lock` with the least that a token needs.
+//! `muster lock` with the minimal permissions.
 
 use super::{ROOT, Site, server};
 use std::process::Stdio;
@@ -14,7 +14,7 @@ fn key_write_and_session_write_are_enough_for_holder_guard_and_who() {
     let mut command = super::super::muster();
     command.args(["lock", "-ttl=1h", "-lock-delay=60s", "-pass-stdin", "-http-addr", &server.http, "-token-file"]).arg(&file);
     let mut holder = command.args(["x", "cat"]).stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it runs");
-    // Keeps the command running until its guard ends it.
+    // Keeps the command running until its guard terminates it.
     let _stdin = holder.stdin.take();
     server.until("it holds", || server.prints(&token, "lock -who x", &[]).contains("holder  n1    2"));
     assert_eq!(server.prints(ROOT, "kv get x/.lock", &[]), "n1\n");

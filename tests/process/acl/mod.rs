@@ -22,7 +22,7 @@ struct Token {
     secret: String,
 }
 
-/// The only server of a closed cluster, ready for use.
+/// The only server of a default-deny cluster, ready for use.
 fn server(site: &Site, flags: &[&str]) -> Agent {
     let root = format!("-hcl=acl {{ tokens {{ initial_management = {ROOT:?} }} }}");
     let server = site.agent(1, &[&["-server", "-bootstrap-expect=1", "-log-level=trace", CLOSED, &root], flags].concat()).started();
@@ -52,7 +52,7 @@ impl Agent {
         serde_json::from_slice(&answer.body).unwrap_or_default()
     }
 
-    /// Whether the whole answer to `path` has this text as a string.
+    /// Whether the response for `path` contains this text as a string.
     fn has(&self, path: &str, string: &str) -> bool {
         text(&self.ask(ROOT, &format!("GET {path}"), "").body).contains(&format!("\"{string}\""))
     }
@@ -78,14 +78,14 @@ impl Agent {
         (output.status.code().expect("no signal"), text(&output.stdout) + &text(&output.stderr))
     }
 
-    /// The same for a command that must succeed.
+    /// Like `run`, for a command that must succeed.
     fn prints(&self, token: &str, line: &str, more: &[&str]) -> String {
         let (code, printed) = self.run(token, line, more);
         assert_eq!(code, 0, "{line}: {printed}");
         printed
     }
 
-    /// The response code of a DNS question, and whether it has an answer.
+    /// The response code of a DNS query, and whether it has an answer.
     fn resolves(&self, name: &str, kind: u8) -> (u8, bool) {
         let labels = name.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes()));
         let question: Vec<u8> = [0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0].into_iter().chain(labels).chain([0, 0, kind, 0, 1]).collect();

@@ -1,4 +1,4 @@
-//! Every route and every kind of DNS question is refused without its permission, and allowed with it.
+//! Every route and every kind of DNS query is denied without its permission, and allowed with it.
 
 use super::{Agent, CLOSED, ROOT, Site, client, server, string, text};
 use crate::http::Answer;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 /// The routes that need no permission begin with one of these.
 const OPEN: &str = "status/ catalog/datacenters coordinate/datacenters agent/version acl/bootstrap acl/log acl/replication \
     internal/acl/authorize agent/connect/ connect/ca/roots connect/intentions discovery-chain/ config/";
-/// What an agent answers alone, or only with its own ACLs on.
+/// Routes that an agent serves locally, or only with its own ACLs enabled.
 const OF_THE_AGENT: &str = "agent/ acl/ event/ config connect/ operator/keyring";
 const UNUSED_ID: &str = "11111111-2222-3333-4444-555555555555";
 
@@ -22,7 +22,7 @@ fn rule(resource: Resource, word: &str) -> String {
     if resource.has_names() { format!("{name}_prefix \"\" {{ policy = {word:?} }}\n") } else { format!("{name} = {word:?}\n") }
 }
 
-/// Rules that give `needed` and little else, and rules that give nearly everything else.
+/// Rules that grant `needed` and little else, and rules that grant nearly everything else.
 fn with_and_without(needed: Permission) -> [String; 2] {
     let with = rule(needed.resource, needed.access.as_str()) + &rule(Resource::Node, "read") + &rule(Resource::Service, "read");
     let others = Resource::ALL.iter().filter(|(other, _)| ![needed.resource, Resource::Acl, Resource::Intention].contains(other));
@@ -30,7 +30,7 @@ fn with_and_without(needed: Permission) -> [String; 2] {
     [with, others.map(|(other, _)| rule(*other, "write")).chain([less]).collect()]
 }
 
-/// Makes a row for the route to show or change; the rest of its path, and its body.
+/// Creates a row for the route to read or change. Returns the rest of its path, and its body.
 fn prepare(agent: &Agent, method: &str, path: &str) -> (String, Value) {
     let (service, query) =
         (json!({"Name": "x", "Check": {"CheckID": "x", "TTL": "1h"}}), json!({"Name": "x", "Service": {"Service": "x"}}));

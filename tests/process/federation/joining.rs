@@ -1,4 +1,4 @@
-//! Who gets into the WAN pool, how it is protected, and how a datacenter leaves it.
+//! Joining the WAN pool, its protection, and removing a datacenter.
 
 use super::{has, join, led, printed, read, server, until_answer_has, until_pool_has};
 use crate::process::{LONG, Site, eventually, muster};
@@ -51,7 +51,7 @@ fn a_datacenter_is_remembered_at_any_address_until_it_is_pruned() {
     assert_eq!(read(&home, "/v1/catalog/datacenters"), json!(["dc1"]));
     let twin = server(&site, 3, "dc2", &["-node=n2"]);
     has(&printed(&twin, "join", &["-wan", &home.address]), "two clusters with the same datacenter name");
-    // Before its first election a cluster has no ID to be refused for. It gets no request either.
+    // Before its first election a cluster has no ID, so it is not rejected. It gets no requests either.
     let unformed = site.agent(4, &["-server", "-bootstrap-expect=3", "-datacenter=dc2"]).started();
     until_pool_has(&unformed, 1);
     join(&home, &unformed);

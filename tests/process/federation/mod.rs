@@ -8,7 +8,7 @@ use super::cluster::alive;
 use super::{Agent, LONG, Site, eventually, text};
 use serde_json::Value;
 
-/// The only server of a datacenter, once it leads.
+/// The only server of a datacenter, once it is the leader.
 fn server(site: &Site, host: u8, datacenter: &str, flags: &[&str]) -> Agent {
     led(site.agent(host, &[&["-server", "-bootstrap-expect=1", "-datacenter", datacenter], flags].concat()).started())
 }
@@ -40,7 +40,7 @@ fn until_answer_has(agent: &Agent, path: &str, wanted: &str) {
     eventually(&format!("{path} says {wanted}"), LONG, || answer().contains(wanted), || answer() + &agent.said());
 }
 
-/// All that a command prints.
+/// A command's whole output.
 fn printed(agent: &Agent, words: &str, arguments: &[&str]) -> String {
     let output = agent.command(&words.split(' ').collect::<Vec<_>>(), arguments);
     text(&output.stdout) + &text(&output.stderr)

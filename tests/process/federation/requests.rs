@@ -1,4 +1,4 @@
-//! Requests across a link, while it works and while it does not.
+//! Requests across a healthy and a failed link.
 
 use super::{ask, done, has, join, led, printed, read, server, until_answer_has, until_pool_has};
 use crate::process::cluster::Cluster;
@@ -29,7 +29,7 @@ fn one_join_lets_every_agent_use_the_other_datacenter() {
     assert_eq!((far.value("k").as_deref(), client.value("k")), (Some("1"), None));
     assert_eq!(ask(client, "GET", "/v1/kv/k?dc=DC2", &Value::Null), (500, "No path to datacenter".to_owned()));
     assert_eq!(printed(&far, "kv get", &["-datacenter=dc1", "formed"]).trim(), "yes");
-    // Enough rows to travel as an offer.
+    // Enough rows to be sent as an offer.
     (0..40).for_each(|n| assert!(far.put(&format!("many/{n}"), "v")));
     let waiting = format!("/v1/kv/many?recurse&dc=dc2&index={}", read(&far, "/v1/kv/many/39")[0]["ModifyIndex"]);
     std::thread::scope(|scope| {

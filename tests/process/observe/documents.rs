@@ -1,4 +1,4 @@
-//! The references in `docs/` say what the code says.
+//! The reference tables in `docs/` match the code.
 
 use super::document;
 use muster::agent::http::route_permissions;

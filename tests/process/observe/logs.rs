@@ -1,4 +1,4 @@
-//! Where the log goes, and how much of it.
+//! Log outputs and levels.
 
 use super::{LONG, Site, serving, text};
 use serde_json::json;

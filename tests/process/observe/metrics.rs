@@ -12,7 +12,7 @@ fn names_in(text: &str) -> BTreeSet<&str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| word.starts_with("consul_")).collect()
 }
 
-/// Each metric is declared once, as what the table says it is, with a help text.
+/// Each metric is declared once, with the type from the table and a help text.
 fn assert_declared(scraped: &str) {
     let (kinds, mut seen): (BTreeMap<_, _>, _) = (metric_names().collect(), BTreeSet::new());
     for (name, kind) in scraped.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
@@ -25,7 +25,7 @@ fn assert_declared(scraped: &str) {
 fn a_new_cluster_warns_of_nothing_and_serves_all_that_the_dashboard_shows() {
     let site = Site::new("first-start");
     let others = |host| (1..=3).filter(|other| *other != host).map(|other| site.address(other)).collect::<Vec<_>>();
-    // Patient, so that a machine under load gives no reason for a warning.
+    // Long timeouts, so that a loaded host causes no warning.
     let patient = r#"performance { raft_multiplier = 10 } gossip_lan { probe_interval = "1m" } gossip_wan { probe_interval = "1m" }"#;
     let server = |host| {
         let hcl =
@@ -100,7 +100,7 @@ fn statsd_and_dogstatsd_hear_of_every_write_until_the_agent_stops() {
     let datadog = UnixDatagram::bind(&path).expect("a socket");
     statsd.set_read_timeout(Some(LONG)).and(datadog.set_read_timeout(Some(LONG))).expect("timeouts");
     let (udp, unix) = (statsd.local_addr().expect("its address"), path.display());
-    // Few enough for the sockets to hold while nobody reads.
+    // Few enough to fit the socket buffers while nothing reads them.
     let few = r#"filter_default = false prefix_filter = ["+consul.health", "+consul.state.kv", "+consul.txn.apply"]"#;
     let sinks =
         format!(r#"statsd_address = "{udp}" dogstatsd_addr = "unix://{unix}" dogstatsd_tags = ["env:test"] disable_hostname = true"#);

@@ -1,4 +1,4 @@
-//! What operators do with an agent besides asking it: reload it, watch it, profile it, and read about it.
+//! Operating an agent: reloads, logs, metrics, profiles and the reference docs.
 
 mod documents;
 mod logs;
@@ -25,7 +25,7 @@ fn configure(site: &Site, host: u8, hcl: &str) {
 
 const ALONE: &str = "server = true bootstrap_expect = 1";
 
-/// A single server `n1` that takes writes.
+/// A single server `n1` that accepts writes.
 fn serving(site: &Site, hcl: &str) -> Agent {
     let agent = configured(site, 1, &format!("{ALONE} {hcl}")).started();
     agent.wait_until("it takes writes", || agent.put("started", "yes"));
@@ -42,7 +42,7 @@ impl Agent {
         answer.unwrap_or_else(|error| panic!("{method} {path}: {error}{}", self.said()))
     }
 
-    /// Gives the server of [`serving`] another configuration: what `muster reload` prints.
+    /// Reloads the server of [`serving`] with another configuration. Returns the output of `muster reload`.
     fn reload_with(&self, site: &Site, hcl: &str) -> String {
         configure(site, 1, &format!("{ALONE} {hcl}"));
         let output = self.command(&["reload"], &[]);
@@ -56,7 +56,7 @@ impl Agent {
 
 const PROMETHEUS: &str = r#"telemetry { prometheus_retention_time = "1m" }"#;
 
-/// The value of the series that is written so.
+/// The value of `series` in a scrape.
 fn value_of(scraped: &str, series: &str) -> Option<f64> {
     scraped.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }

@@ -1,4 +1,4 @@
-//! A reload takes everything over or nothing, and says what.
+//! A reload is atomic, and reports what it applied.
 
 use super::{Agent, PROMETHEUS, Site, configure, configured, serving, text, value_of};
 use rustix::process::Signal;
@@ -64,7 +64,7 @@ fn new_connections_meet_the_limits_of_a_sighup() {
     agent.signal(Signal::HUP);
     agent.wait_until("it is taken over", || agent.said().contains("limits.http_max_conns_per_client, limits.rpc_max_conns_per_client"));
     for port in [8500, 8300] {
-        // Again and again, for a connection of before the reload may still be counted and then make room.
+        // Retry: a connection from before the reload may still be counted, and then free its slot.
         agent.wait_until("the second connection is turned away", || {
             let mut both = [(); 2].map(|()| TcpStream::connect((agent.address.as_str(), port)).expect("it listens"));
             both[1].set_read_timeout(Some(Duration::from_secs(2))).expect("a timeout");
@@ -89,7 +89,7 @@ fn certificates_count_as_changed_when_their_files_are() {
 #[test]
 fn a_client_agent_keeps_to_the_rate_of_a_reload_and_still_reports_its_checks() {
     let site = Site::new("reload-rate");
-    // One request in 1,000 s: nothing is earned back while the test runs. Servers are not limited.
+    // One request in 1,000 s: the bucket does not refill while the test runs. Servers are not limited.
     let limits = "limits { rpc_rate = 0.001 rpc_max_burst = 5 }";
     let server = serving(&site, limits);
     let joins = format!("retry_join = [{:?}] {PROMETHEUS}", server.address);

@@ -1,4 +1,4 @@
-//! The agent's side of `exec`, asked as Consul's command asks it.
+//! The agent's side of `exec`, driven as Consul's command drives it.
 
 use super::{Agent, Site, configured, serving, text};
 use base64::Engine;

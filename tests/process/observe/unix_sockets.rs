@@ -13,7 +13,7 @@ fn socket(test: &str) -> PathBuf {
     std::env::temp_dir().join(format!("muster-{test}-{}.sock", std::process::id()))
 }
 
-/// The whole answer; empty if there is none.
+/// The whole response; empty if there is none.
 fn ask(path: &Path, line: &str) -> String {
     let mut answer = String::new();
     let _ = UnixStream::connect(path).and_then(|mut stream| {

@@ -1,5 +1,5 @@
-//! The example in the help of every command that asks an agent, when things go wrong. Wrong flags and missing arguments
-//! need no process, and are tried beside the table of commands.
+//! Runs the help example of every command that contacts an agent, under failure conditions. Bad flags and missing
+//! arguments need no process, and are tested beside the table of commands.
 
 use super::{MUSTER, lone_server, shell};
 use crate::process::{Site, muster, text};
@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 const CLOSED: &str = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
 
-/// They outlast an agent that is away or refuses, and have tests of their own.
+/// These keep running if the agent is down or denies them, and have their own tests.
 const WAITING: [&str; 2] = ["proxy", "run"];
 
 struct Example {
@@ -32,7 +32,7 @@ static EXAMPLES: LazyLock<Vec<Example>> = LazyLock::new(|| {
     examples
 });
 
-/// A folder with the files that the examples name.
+/// A directory with the files that the examples name.
 fn furnished(test: &str) -> Site {
     let site = Site::new(test);
     let work = site.folder.join("work");
@@ -79,7 +79,7 @@ fn a_refusal_names_the_permission_and_how_to_give_a_token() {
     let site = furnished("refused");
     let _server = lone_server(&site, &[CLOSED, r#"-hcl=service { name = "web" }"#]);
     let wrong = wrong(&site, |name, code, said| match name {
-        // These need no permission, or leave out what the token may not see.
+        // These need no permission, or omit what the token may not see.
         "acl translate-rules" | "catalog datacenters" | "kv export" | "services lint" => code == Some(0),
         "catalog nodes" | "catalog services" => code == Some(0) && said.contains("check the token"),
         "members" => code == Some(2) && said.contains("node:read"),

@@ -1,4 +1,4 @@
-//! Commands that need more than a table of answers: sockets, signals, archives and shells.
+//! Commands that need more than canned responses: sockets, signals, archives and shells.
 
 use super::pages::section;
 use super::{MUSTER, lone_server, shell};
@@ -63,7 +63,7 @@ fn the_commands_of_their_page_work() {
     assert_eq!(printed(&site, "bash complete"), "-ca-file -ca-path -cas\n");
 }
 
-/// Answers every request with its own path, which is JSON. The log has one line and no end.
+/// Responds to every request with its own path, which is JSON. The log has one line and never ends.
 fn echo_paths(listener: UnixListener) {
     let mut logs = Vec::new();
     for mut stream in listener.incoming().flatten() {

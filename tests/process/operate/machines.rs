@@ -1,5 +1,5 @@
-//! The machines of the pages: each is a folder and a loopback address. `apt` and `systemctl` are played with the
-//! package's own files, and every other command goes to a shell as it is written.
+//! The hosts of the docs: each is a directory and a loopback address. `apt` and `systemctl` are emulated with the
+//! package's own files, and every other command goes to a shell verbatim.
 
 use super::pages::{Typed, section};
 use super::{MUSTER, shell, source};
@@ -10,21 +10,21 @@ use std::fs;
 use std::ops::RangeBounds;
 use std::path::PathBuf;
 
-/// What only shortens waiting.
+/// Settings that only shorten waits.
 const QUICK: &str = r#"autopilot { server_stabilization_time = "1s" }"#;
 
 pub(super) struct Machines {
     agents: BTreeMap<String, Agent>,
-    /// The binary in the package that is at hand.
+    /// The binary in the current package.
     pub(super) package: PathBuf,
-    /// Which of the pages' networks the machines are in: 10.0.0.x or 10.0.1.x.
+    /// The hosts' network in the docs: 10.0.0.x or 10.0.1.x.
     pub(super) network: u8,
-    // Last, so that the agents are gone before their folders.
+    // Last, so that the agents are dropped before their directories.
     pub(super) site: Site,
 }
 
 impl Machines {
-    /// The cluster that the page on installing forms.
+    /// The cluster that `docs/install.md` forms.
     pub(super) fn installed(test: &str) -> Machines {
         Machines::installed_from(test, MUSTER.into())
     }
@@ -43,17 +43,17 @@ impl Machines {
         self.agents.values().map(Agent::said).collect()
     }
 
-    /// The machine loses its power.
+    /// Emulates a power loss of the host.
     pub(super) fn kill(&mut self, host: &str) {
         self.agents.get_mut(host).expect("a machine").kill();
     }
 
-    /// Types the commands of these steps.
+    /// Runs the commands of these steps.
     pub(super) fn follow(&mut self, commands: &[Typed], steps: impl RangeBounds<u32>) {
         self.follow_renamed(commands, steps, &[]);
     }
 
-    /// The same with other machines in the place of some.
+    /// Like `follow`, with some hosts substituted.
     pub(super) fn follow_renamed(&mut self, commands: &[Typed], steps: impl RangeBounds<u32>, names: &[(&str, &str)]) {
         let renamed = |text: &str| names.iter().fold(text.to_owned(), |text, (old, new)| text.replace(old, new));
         let chosen: Vec<&Typed> = commands.iter().filter(|typed| steps.contains(&typed.step)).collect();
@@ -73,7 +73,7 @@ impl Machines {
         }
     }
 
-    /// Types a command that must succeed.
+    /// Runs a command that must succeed.
     pub(super) fn run(&mut self, host: &str, line: &str) {
         match line {
             "sudo apt install ./muster_*.deb" => self.install(host),
@@ -95,7 +95,7 @@ impl Machines {
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
-    /// `text` with the paths of this machine and the addresses of this test.
+    /// `text` with the paths of this host and the addresses of this test.
     fn localized(&self, host: &str, text: &str) -> String {
         let (root, network) = (self.site.folder.join(host), self.site.address(0));
         let network = network.strip_suffix('0').expect("its last number");
@@ -105,12 +105,12 @@ impl Machines {
         text.replace("10.0.0.", network).replace("10.0.1.", &format!("{network}10"))
     }
 
-    /// The last number of a machine's address.
+    /// The last octet of a host's address.
     fn number(&self, host: &str) -> u8 {
         self.network * 100 + host.strip_prefix('s').map_or(9, |number| number.parse().expect("s and a number"))
     }
 
-    /// Configures the name and address that a machine of its own has without being told. Returns the address.
+    /// Configures the name and address that a real host would have by default. Returns the address.
     fn settle(&self, host: &str) -> String {
         let address = self.site.address(self.number(host));
         let own = format!("node_name = {host:?} bind_addr = {address:?} client_addr = {address:?} {QUICK}");
@@ -125,7 +125,7 @@ impl Machines {
         }
         fs::write(root.join("etc/muster.d/muster.hcl"), self.localized(host, &source("scripts/debian/muster.hcl"))).expect("written");
         for link in ["usr/bin/muster", "usr/bin/consul"].map(|name| root.join(name)) {
-            // There is none at the first time.
+            // It does not exist the first time.
             let _ = fs::remove_file(&link);
             std::os::unix::fs::symlink(&self.package, link).expect("a link");
         }
@@ -159,7 +159,7 @@ impl Machines {
         eventually(&format!("{host}$ {line}"), LONG, || self.printed(host, line).is_ok_and(|out| out.trim_end() == expected), explain);
     }
 
-    /// Waits until these servers, and no others, vote and have the key of the page on installing.
+    /// Waits until exactly these servers are voters and have the key from `docs/install.md`.
     pub(super) fn are_whole(&self, servers: &[&str]) {
         let voters: Vec<String> = servers.iter().map(|server| format!("{server} true")).collect();
         self.until("c1", "muster operator raft list-peers | awk '/ true / { print $1, $5 }' | sort", &voters.join("\n"));

@@ -1,4 +1,4 @@
-//! What an operator does: the steps of the pages on installing, recovering and upgrading, and the command line.
+//! Operator workflows: the documented steps for installing, recovering and upgrading, and the command line.
 
 mod bad_input;
 mod commands;
@@ -19,7 +19,7 @@ fn source(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
-/// A line for a shell that finds `program` as `muster`, works in `dir` and asks the agent at `address`.
+/// A shell command that finds `program` as `muster`, runs in `dir` and uses the agent at `address`.
 fn shell(line: &str, program: &Path, dir: &Path, address: &str) -> Command {
     let path = format!("{}:{}", program.with_file_name("").display(), std::env::var("PATH").expect("a PATH"));
     let mut shell = Command::new("sh");

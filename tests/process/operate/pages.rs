@@ -7,16 +7,16 @@ use super::source;
 pub(super) struct Typed {
     /// The number of its step; 0 outside of a list.
     pub(super) step: u32,
-    /// The machines that its prompt names.
+    /// The hosts that its prompt names.
     pub(super) hosts: Vec<String>,
     /// With its here-document, if it has one.
     pub(super) line: String,
-    /// What it is shown to print.
+    /// The output that the page shows.
     pub(super) shown: Vec<String>,
 }
 
 impl Typed {
-    /// Whether that is what is shown, however wide its columns are. `…` stands for the rest of a line.
+    /// Whether `printed` matches the page, ignoring column widths. `…` stands for the rest of a line.
     pub(super) fn is_shown(&self, printed: &str, localized: impl Fn(&str) -> String) -> bool {
         let narrow = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let fits = |(printed, shown): (&str, &String)| {

@@ -35,7 +35,7 @@ fn the_last_server_of_three_becomes_a_cluster_again() {
     machines.are_whole(&["s1", "s4", "s5"]);
 }
 
-/// `s1` has missed a write, `s2` has it, and `s3` is told nothing and comes back later.
+/// `s1` has missed a write, `s2` has it, and `s3` is not reconfigured and comes back later.
 #[test]
 fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing() {
     let mut machines = Machines::installed("survivors");
@@ -63,7 +63,7 @@ fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing()
     machines.until("s1", "muster kv get -stale newest", "yes");
     machines.run("s3", "sudo systemctl start muster");
     machines.are_whole(&["s1", "s2", "s3"]);
-    // What is left is an ordinary cluster, which starts from its disks and does with a majority.
+    // What is left is an ordinary cluster, which starts from its disks and works with a quorum.
     ["s1", "s2", "s3"].into_iter().for_each(|host| machines.kill(host));
     ["s1", "s3"].into_iter().for_each(|host| machines.run(host, "sudo systemctl start muster"));
     machines.until("s1", "muster kv get newest", "yes");
@@ -78,8 +78,8 @@ fn a_backup_is_restored_into_a_new_cluster() {
     machines.run("c1", "muster kv put app/greeting later");
     machines.follow(&steps("Restore into a new cluster"), 1..);
     machines.are_whole(&["s1", "s2", "s3"]);
-    // The archive knows nodes of these names by other IDs. What is registered before such a node is replaced may be
-    // missing until the agent's next full comparison, up to two minutes later.
+    // The archive has nodes with these names and other IDs. A service registered before such a node is replaced may be
+    // missing until the agent's next full sync, up to two minutes later.
     let id = r#"$(muster catalog nodes -detailed | awk '$1 == "s2" { print $2 }')"#;
     machines.until("s2", &format!(r#"test "{id}" = "$(sudo cat /var/lib/muster/node-id)" && echo replaced"#), "replaced");
     machines.run("s2", "muster services register -name=db");

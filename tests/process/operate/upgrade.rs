@@ -31,7 +31,7 @@ impl Reads {
         Reads { readers: addresses.map(reader).collect(), enough }
     }
 
-    /// Ends them: how long each took, or why it failed.
+    /// Stops the reads. Returns each one's latency or error.
     fn stop(mut self) -> Vec<Result<Duration, String>> {
         self.enough.store(true, Ordering::Release);
         std::mem::take(&mut self.readers).into_iter().flat_map(|reader| reader.join().expect("a reader does not panic")).collect()
@@ -53,8 +53,8 @@ fn read(address: &str) -> Result<Duration, String> {
     }
 }
 
-/// Upgrades a cluster while `writers` write, and looks for every acknowledged write on every server. Returns the reads
-/// through those of `readers` whose turn it was not.
+/// Upgrades a cluster while `writers` write, and verifies every acknowledged write on every server. Returns the reads
+/// through those `readers` that were not being restarted.
 fn upgraded(mut machines: Machines, writers: &[&str], readers: &[&str]) -> Vec<Result<Duration, String>> {
     let (steps, mut reads) = (section("upgrading.md", "Upgrade a cluster"), Vec::new());
     machines.follow(&steps, 1..2);
