@@ -182,7 +182,7 @@ impl Network {
         way.free_at
     }
 
-    /// [`departure`](Weather::departure) of a datagram; `None` if the link's queue is too long for it.
+    /// [`departure`](Network::departure) of a datagram; `None` if the link's queue is too long for it.
     pub fn queue(&mut self, now: u64, from: HostId, to: HostId, bytes: usize) -> Option<u64> {
         let room = MAX_QUEUE.max(self.link(from, to).map_or(0, |link| link.queue.as_nanos() as u64));
         let is_full = self.bandwidth(from, to).is_some() && self.way(from, to).0.free_at > now + room;

@@ -16,10 +16,10 @@ impl<R: Runtime> Agent<R> {
             }
         } else if !access.has_tasks.swap(true, Ordering::Relaxed) {
             let (confirming, leading) = (self.0.router.clone(), self.0.router.clone());
-            self.keep(async move { confirming.authorizer().keep_confirmed().await });
+            self.keep(async move { confirming.cluster_acl().keep_confirmed().await });
             self.keep(async move {
-                let (authorizer, federation) = (leading.authorizer(), leading.federation());
-                tokio::join!(authorizer.manage_tokens(), federation.replicate_acls());
+                let (cluster_acl, federation) = (leading.cluster_acl(), leading.federation());
+                tokio::join!(cluster_acl.manage_tokens(), federation.replicate_acls());
             });
         }
     }

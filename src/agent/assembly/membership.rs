@@ -92,7 +92,7 @@ impl<R: Runtime> Agent<R> {
                 if most > 0 && attempt >= most {
                     tracing::error!(attempt, "no more attempts to join (retry_max{suffix}): stopping");
                     let _ = self.0.gave_up.set((attempt, suffix));
-                    return Box::pin(self.shutdown(crate::agent::ShutdownMode::Vanish)).await;
+                    return Box::pin(self.shutdown(super::handle::ShutdownMode::Vanish)).await;
                 }
                 attempt += 1;
             }

@@ -10,7 +10,7 @@
 //! | step | hyper | here |
 //! |---|---|---|
 //! | the head arrives | reads it, calls the service | `answer` puts the future into the connection's slot |
-//! | no response yet, nothing left to send | is dropped with its buffers | `drive` takes the future out; the socket stays |
+//! | no response yet, nothing to send | is dropped with its buffers | `drive` takes the future out; the socket stays |
 //! | `x` changes | | the future completes, and its response goes into the slot |
 //! | the client gets it | a new connection reads the saved head | the service finds the response in the slot |
 //!

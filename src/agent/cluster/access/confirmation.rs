@@ -4,7 +4,7 @@
 //! missed. So each server asks the leader for its index three times a second, and waits until it has applied that
 //! index. Client agents learn from their subscription whether their server is confirmed.
 
-use super::Authorizer;
+use super::ClusterAcl;
 use crate::agent::wire::Refusal;
 use crate::logic::query::{Query, ReadOptions};
 use crate::model::Instant;
@@ -77,7 +77,7 @@ impl LeaderConfirmation {
     }
 }
 
-impl<R: Runtime> Authorizer<'_, R> {
+impl<R: Runtime> ClusterAcl<'_, R> {
     pub fn set_leader_away(&self, away: bool) {
         if self.router.access().confirmation.away.swap(away, Ordering::Relaxed) != away {
             self.router.access().news.send(());

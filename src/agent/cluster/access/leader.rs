@@ -1,6 +1,6 @@
 //! The leader's ACL duties: creating the built-in rows and deleting expired tokens.
 
-use super::Authorizer;
+use super::ClusterAcl;
 use crate::agent::cluster::leader::{LeaderTerm, LeaderTerms};
 use crate::config::{AclSettings, DefaultPolicy};
 use crate::model::{AclId, FormatLevel, Table, Topic};
@@ -18,7 +18,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// Also limits the sleep until the next token expires, because the wall clock may jump.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-impl<R: Runtime> Authorizer<'_, R> {
+impl<R: Runtime> ClusterAcl<'_, R> {
     /// Runs until the server stops.
     pub async fn manage_tokens(&self) {
         let Some(raft) = self.router.raft() else { return };

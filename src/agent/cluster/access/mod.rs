@@ -133,12 +133,12 @@ pub(crate) fn unresolved(why: &Refusal) -> Refusal {
 }
 
 /// The ACL decisions that need the cluster: resolving tokens against the leader's state, and the leader's ACL duties.
-pub(crate) struct Authorizer<'a, R: Runtime> {
+pub(crate) struct ClusterAcl<'a, R: Runtime> {
     router: &'a Router<R>,
 }
 
-impl<'a, R: Runtime> Authorizer<'a, R> {
-    pub fn new(router: &'a Router<R>) -> Authorizer<'a, R> {
-        Authorizer { router }
+impl<'a, R: Runtime> ClusterAcl<'a, R> {
+    pub fn new(router: &'a Router<R>) -> ClusterAcl<'a, R> {
+        ClusterAcl { router }
     }
 }

@@ -1,6 +1,6 @@
 //! Authorization on a server: by its own state while the leader has confirmed it, otherwise by the down policy.
 
-use super::{Authorizer, LEADER_TIMEOUT, unresolved};
+use super::{ClusterAcl, LEADER_TIMEOUT, unresolved};
 use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
 use crate::agent::wire::Refusal;
 use crate::api::acl::DISABLED;
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A file in the leader's data directory that allows one more ACL bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
-impl<R: Runtime> Authorizer<'_, R> {
+impl<R: Runtime> ClusterAcl<'_, R> {
     /// The permissions of `requester`, if they can be resolved without contacting the leader.
     pub fn cached_rights(&self, raft: &Raft<R>, requester: &Requester) -> Option<Result<Rights, Refusal>> {
         let access = self.router.access();

@@ -49,7 +49,7 @@ impl<R: Runtime> Federation<'_, R> {
             let _ = timeout::<R, _>(CONFIRM_EVERY, change).await;
         }
         // A server that lags or has lost its leader must not report "no change".
-        self.router.authorizer().confirm().await?;
+        self.router.cluster_acl().confirm().await?;
         let view = raft.view();
         self.router.access().rights_in(&view.state, requester)?.require(Resource::Acl.write(), "")?;
         view.state.acl_changes(from).map_err(Refusal::Refused)

@@ -16,7 +16,7 @@ mod write;
 pub(crate) use lock_delay::HeldForLocks;
 pub(crate) use route::RouteTarget;
 
-use crate::agent::cluster::access::{AccessControl, Authorizer};
+use crate::agent::cluster::access::{AccessControl, ClusterAcl};
 use crate::agent::cluster::federation::{Federation, FederationState};
 use crate::agent::cluster::leader::LeaderState;
 use crate::agent::support::directory::Directory;
@@ -126,8 +126,8 @@ impl<R: Runtime> Router<R> {
         &self.meters
     }
 
-    pub fn authorizer(&self) -> Authorizer<'_, R> {
-        Authorizer::new(self)
+    pub fn cluster_acl(&self) -> ClusterAcl<'_, R> {
+        ClusterAcl::new(self)
     }
 
     pub fn federation(&self) -> Federation<'_, R> {

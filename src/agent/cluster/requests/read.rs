@@ -45,8 +45,8 @@ impl<R: Runtime> Router<R> {
                 answered => answered,
             };
         }
-        if let Some(raft) = self.raft().filter(|raft| self.authorizer().awaits_first_token(raft, &options.requester)) {
-            Box::pin(self.authorizer().acls_ready(raft)).await?;
+        if let Some(raft) = self.raft().filter(|raft| self.cluster_acl().awaits_first_token(raft, &options.requester)) {
+            Box::pin(self.cluster_acl().acls_ready(raft)).await?;
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         let (first, began, mut resumed) = (options, R::now(), None::<Box<ReadOptions>>);
@@ -195,9 +195,9 @@ impl<R: Runtime> Router<R> {
     async fn read_stale(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions, last_contact: Duration) -> AttemptEnd<Answered> {
         // The data may be stale, but the token may not. Later evaluations need no such check, because the log orders
         // new data after any earlier revocation.
-        let rights = match self.authorizer().cached_rights(raft, &options.requester) {
+        let rights = match self.cluster_acl().cached_rights(raft, &options.requester) {
             Some(rights) => rights,
-            None => Box::pin(self.authorizer().rights(raft, &options.requester)).await,
+            None => Box::pin(self.cluster_acl().rights(raft, &options.requester)).await,
         };
         if let Err(refusal) = rights {
             return AttemptEnd::refused(refusal);

@@ -19,8 +19,8 @@ impl<R: Runtime> Router<R> {
     /// Commits `command` through the leader. Any error but [`Refusal::Unknown`] means that it had no effect.
     pub(crate) async fn write(&self, requester: &Requester, command: Command, relay: Option<Relay>) -> Result<(Index, Reply), Refusal> {
         let is_of_acls = matches!(command, Command::Acl(_)) && self.access().is_enabled();
-        if let Some(raft) = self.raft().filter(|raft| is_of_acls || self.authorizer().awaits_first_token(raft, requester)) {
-            Box::pin(self.authorizer().acls_ready(raft)).await?;
+        if let Some(raft) = self.raft().filter(|raft| is_of_acls || self.cluster_acl().awaits_first_token(raft, requester)) {
+            Box::pin(self.cluster_acl().acls_ready(raft)).await?;
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
@@ -100,7 +100,7 @@ impl<R: Runtime> Router<R> {
         let mut end = self.propose(raft, command, hold).await;
         match &mut end {
             AttemptEnd::Done(Ok((_, Reply::Txn(reply)))) => _ = filter_txn(reply, rights),
-            AttemptEnd::Done(Ok((_, Reply::Acl(_)))) if uses_reset_file => self.authorizer().remove_reset_file(),
+            AttemptEnd::Done(Ok((_, Reply::Acl(_)))) if uses_reset_file => self.cluster_acl().remove_reset_file(),
             AttemptEnd::Done(_) | AttemptEnd::Again => {}
         }
         end
@@ -111,7 +111,7 @@ impl<R: Runtime> Router<R> {
     fn admit(&self, command: &mut Command, rights: &Rights) -> Result<(), String> {
         match command {
             Command::Session(SessionCommand::Create { spec, .. }) => session::check_ttl(spec.ttl.as_ref(), self.config().sessions.ttl_min),
-            Command::Acl(command) => self.authorizer().prepare_acl_command(command, rights),
+            Command::Acl(command) => self.cluster_acl().prepare_acl_command(command, rights),
             _ => Ok(()),
         }
     }

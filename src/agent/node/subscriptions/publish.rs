@@ -104,7 +104,7 @@ impl<R: Runtime> Subscriptions<R> {
         let mut access_news = self.router.access().news();
         loop {
             // Read before the view, so that the view is at least as new.
-            let unconfirmed = self.router.authorizer().unconfirmed_for();
+            let unconfirmed = self.router.cluster_acl().unconfirmed_for();
             let found = served.look(&poll.subscription, raft, self.router.access());
             if poll.subscription.note_unconfirmed(unconfirmed.is_some()) || !found.news.is_empty() || timing == BatchTiming::Now {
                 return Some((found, unconfirmed));

@@ -61,7 +61,7 @@ impl<R: Runtime> Subscriptions<R> {
     pub(crate) fn cached_rights(&self, requester: &Requester) -> Option<Result<Rights, Refusal>> {
         let access = self.router.access();
         if let Some(raft) = self.router.raft() {
-            return self.router.authorizer().cached_rights(raft, requester);
+            return self.router.cluster_acl().cached_rights(raft, requester);
         }
         let secret = match access.fixed_rights(requester) {
             Ok(rights) => return Some(Ok(rights)),
@@ -84,7 +84,7 @@ impl<R: Runtime> Subscriptions<R> {
     pub(crate) async fn rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
         match (self.cached_rights(requester), self.router.raft()) {
             (Some(rights), _) => rights,
-            (None, Some(raft)) => Box::pin(self.router.authorizer().rights(raft, requester)).await,
+            (None, Some(raft)) => Box::pin(self.router.cluster_acl().rights(raft, requester)).await,
             (None, None) => Box::pin(self.resolve(requester.secret().unwrap_or(Secret::anonymous()))).await,
         }
     }
@@ -100,7 +100,7 @@ impl<R: Runtime> Subscriptions<R> {
         let briefly = async |mode| timeout::<R, _>(LEADER_TIMEOUT, self.ask_about(secret, mode)).await.unwrap_or(Err(Refusal::NoLeader));
         let mut asked = if access.confirmation.is_away() { Err(Refusal::NoLeader) } else { briefly(ReadMode::Default).await };
         if asked.as_ref().is_err_and(|why| !why.is_denial()) {
-            self.router.authorizer().set_leader_away(true);
+            self.router.cluster_acl().set_leader_away(true);
             let any = ReadMode::Stale { max_age: None };
             asked = match (known(), access.in_outage(secret, None)) {
                 (Some(_), _) => asked,
