@@ -1,10 +1,10 @@
-//! The rules of a policy. What is taken compiles, and decides as its explanation says; what is refused names a line.
+//! Fuzzes ACL rules. Accepted rules compile and decide as their explanation says; an error names a line.
 
 use muster::acl::{Grant, GrantedPolicy, PolicyTemplate, Resource, Rights, UnknownWords, parse_rules};
 use muster::config::DefaultPolicy;
 use std::sync::Arc;
 
-/// Reads `input` as rules.
+/// Parses `input` as rules.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let lenient = parse_rules(&text, UnknownWords::Ignored);

@@ -1,10 +1,10 @@
-//! The body of a catalog registration or deregistration from anyone.
+//! Fuzzes the body of a catalog registration or deregistration.
 
 use muster::api::ApiError;
 use muster::api::registration::{parse_deregistration, parse_registration};
 use muster::state::CatalogCommand;
 
-/// Reads `input` as both.
+/// Parses `input` as both.
 pub fn run(input: &[u8]) {
     match parse_registration(input).map(|asked| asked.command) {
         Ok(CatalogCommand::Register { service, checks, .. }) => {
@@ -27,13 +27,13 @@ pub fn run(input: &[u8]) {
     }
 }
 
-/// A refusal has a status of its kind and says why.
+/// An error must have a fitting status and a message.
 fn says_why(refused: &ApiError) {
     assert!(matches!(refused.status, 400 | 500), "refused with {}", refused.status);
     assert!(!refused.text.is_empty(), "refused without a word");
 }
 
-/// Bodies that clients send, and some that nobody should.
+/// Typical bodies, and some invalid ones.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     [
         ("node", r#"{"Node":"n","Address":"10.0.0.1","ID":"adf4238a-882b-9ddc-4a9d-5b6758e4159e","NodeMeta":{"a":"b"},"TaggedAddresses":{"lan":"x"}}"#),

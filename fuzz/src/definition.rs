@@ -1,11 +1,10 @@
-//! The body of a registration from anyone: read as a service and as a check. What is taken is written again and reads
-//! as the same.
+//! Fuzzes the body of an agent registration, as a service and as a check. An accepted one must round-trip.
 
 use muster::api::ApiError;
 use muster::api::definition::{check_from_json, service_from_json, service_to_json};
 use muster::model::{CheckDefinition, Probe, ProbeTree, ServiceDefinition};
 
-/// Reads `input` as both.
+/// Parses `input` as both.
 pub fn run(input: &[u8]) {
     match service_from_json(input) {
         Ok(service) => holds(&service),
@@ -60,7 +59,7 @@ fn holds_of_tree(tree: &ProbeTree) {
     }
 }
 
-/// Bodies that clients send, and some that nobody should.
+/// Typical bodies, and some invalid ones.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     [
         (

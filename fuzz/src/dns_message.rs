@@ -1,4 +1,4 @@
-//! A datagram or a stream's message from anyone, and the answer to it from a catalog of everything odd.
+//! Fuzzes DNS queries, answered from a catalog of unusual names and addresses.
 
 use hickory_proto::op::Message;
 use muster::dns::{
@@ -14,9 +14,8 @@ use rand_chacha::rand_core::SeedableRng;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// The first byte says how the rest comes and what the operator decided. No answer is longer than the asker takes or
-/// unreadable, and what is refused costs no more bytes than it brought, but for a few that say which version of EDNS we
-/// have.
+/// The first byte selects the transport and settings. Every response must parse and fit the client's limit. An error
+/// response may exceed its query only by the few bytes of the EDNS version.
 pub fn run(input: &[u8]) {
     let Some((&how, message)) = input.split_first() else { return };
     let transport = if how & 1 == 0 { Transport::Udp } else { Transport::Tcp };
@@ -69,7 +68,7 @@ fn settings(how: u8) -> DnsSettings {
     }
 }
 
-/// Nodes and instances whose names and addresses are as they should not be, beside some that are.
+/// Nodes and instances with invalid names and addresses, beside valid ones.
 static CATALOG: LazyLock<State> = LazyLock::new(|| {
     let mut state = State::default();
     let long = ["x".repeat(63), "y".repeat(64), "z.".repeat(110)];
@@ -103,7 +102,7 @@ static CATALOG: LazyLock<State> = LazyLock::new(|| {
     state
 });
 
-/// Questions as clients ask them, plainly and with options.
+/// Typical queries, with and without options.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let options: &[u8] = b"\0\x08\0\x07\0\x01\x18\0\xc6\x33\x64\0\x0a\0\x08ABCDEFGH";
     let asked = |how: u8, name: &str, kind: RecordType, options: Option<&[u8]>| {

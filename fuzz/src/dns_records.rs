@@ -1,4 +1,4 @@
-//! Records of what anyone may register, as another parser reads them.
+//! Fuzzes the DNS records of arbitrary registrations, checked with an independent parser.
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::{Name as ReadName, RData};
@@ -17,8 +17,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pieces between zero bytes are a node's name and address, the name, id and address of its instance, protocols,
-/// key and value of the node's meta, and its port. What an answer says of them is what was registered, whatever it was.
+/// The NUL-separated fields are a node's name and address, its instance's name, ID and address, protocols, a node meta
+/// key and value, and a port. The records must match what was registered.
 pub fn run(input: &[u8]) {
     let mut pieces = input.split(|byte| *byte == 0).map(|piece| String::from_utf8_lossy(piece).into_owned());
     let mut next = || pieces.next().unwrap_or_default();
@@ -73,7 +73,7 @@ fn of_node(instance: &Instance, kind: RecordType) {
     }
 }
 
-/// The answers to a question about it: owners and what they have.
+/// The owner names and data of the records for `name`.
 fn told(name: &str, kind: RecordType, rows: &Rows) -> Vec<(ReadName, RData)> {
     let settings = DnsSettings::new(Domain::parse("consul").expect("a domain"), None, Datacenter::parse("dc1").expect("a datacenter"));
     let name = OwnedName::parse(name).expect("a name");
@@ -118,12 +118,12 @@ fn judge_target(instance: &Instance, target: &ReadName) {
     assert!(is_ours || is_hex || is_name(target, service.address()), "{target}");
 }
 
-/// Whether the labels of a name are those that dots divide `text` into.
+/// Whether the labels of `name` equal the dot-separated parts of `text`.
 fn is_name(name: &ReadName, text: &str) -> bool {
     name.iter().eq(text.strip_suffix('.').unwrap_or(text).split('.').map(str::as_bytes))
 }
 
-/// Whether a text tells the only pair.
+/// Checks that a TXT record encodes the only meta pair.
 fn judge_text(text: &[u8], meta: &BTreeMap<String, String>) {
     let (key, value) = meta.first_key_value().expect("a pair");
     if key.to_ascii_lowercase().starts_with("rfc1035-") {

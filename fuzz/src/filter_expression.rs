@@ -1,18 +1,17 @@
-//! A `filter=` expression from anyone: parsed, written and parsed again, made ready for every shape of row, and
-//! applied.
+//! Fuzzes `filter=` expressions: parsed, printed and parsed again, compiled for every kind of row, and applied.
 
 use muster::filter::{Expression, FilterError, TextList};
 use muster::logic::query::{CheckRecord, RowFilter, RowShape};
 
 const SUBJECTS: [RowShape; 5] = [RowShape::Nodes, RowShape::CatalogServices, RowShape::Services, RowShape::Instances, RowShape::Checks];
 
-/// Reads `input` as an expression.
+/// Parses `input` as an expression.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Ok(expression) = Expression::parse(&text) {
         match Expression::parse(&expression.to_string()) {
             Ok(again) => assert_eq!(again, expression, "an expression changes when it is written"),
-            // What is written out is longer, and has parentheses where precedence did without.
+            // The printed form is longer, because it has explicit parentheses.
             Err(FilterError::TooLong(_) | FilterError::TooDeep) => {}
             Err(error) => panic!("{expression} is refused: {error}"),
         }
@@ -44,7 +43,7 @@ fn is_taken(filter: &str) -> bool {
     })
 }
 
-/// Expressions that clients send, and some that nobody should.
+/// Typical expressions, and some invalid ones.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     [
         ("equal", "Status == passing and ServiceName != \"web\""),

@@ -1,4 +1,4 @@
-//! A datagram and a stream of gossip from anyone.
+//! Fuzzes gossip datagrams and streams.
 
 use bytes::Bytes;
 use muster::config::GossipTuning;
@@ -14,11 +14,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most outputs one datagram may cause: a packet is bounded, so is what it makes a member say.
+/// A packet is bounded, and so must be the outputs that it causes.
 const MAX_OUTPUTS: usize = 10_000;
 
-/// Takes `input` as a datagram and as frames of a stream, on a member of a small pool. Whatever is understood survives
-/// being written again.
+/// Feeds `input` as a datagram and as stream frames to a member of a small pool. Whatever decodes must round-trip.
 pub fn run(input: &[u8]) {
     if let Ok(packet) = packet::decode(input)
         && packet.rumors.len() <= packet::MAX_RUMORS

@@ -1,12 +1,13 @@
-//! The answer of a server that is checked and may be anyone.
+//! Fuzzes the response to an HTTP check.
 
 use muster::agent::checks::http::{Body, ResponseError, ResponseHead, ResponseReader};
 use std::mem::{Discriminant, discriminant};
 
-/// What came out of a reading: head, body, how it ended. What an error quotes is what had come by then.
+/// The result of parsing: head, body and the kind of error. An error's text depends on how much had arrived.
 type Outcome = (Option<ResponseHead>, Vec<u8>, Result<(), Discriminant<ResponseError>>);
 
-/// Reads `input` as an answer. However it is cut into reads, the same comes out, and no more than came in.
+/// Parses `input` as a response. The result must not depend on how it is split, and the body is never larger than the
+/// input.
 pub fn run(input: &[u8]) {
     for body in [Body::Allowed, Body::None] {
         let whole = read(input, input.len().max(1), body);
@@ -29,7 +30,7 @@ fn read(input: &[u8], at_a_time: usize, body: Body) -> Outcome {
     (reader.head().cloned(), content, end.map_err(|refused| discriminant(&refused)))
 }
 
-/// Answers as servers give them.
+/// Typical responses.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n6;x=y\r\n world\r\n0\r\nTrailer: x\r\n\r\n";
     [

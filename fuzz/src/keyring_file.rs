@@ -1,5 +1,4 @@
-//! The file of a gossip keyring, as an operator may have edited it. What is read has a key that seals; what is refused
-//! is refused without showing its content.
+//! Fuzzes the gossip keyring file. An accepted one has a usable primary key, and an error never shows its contents.
 
 use muster::agent::gossip::parse_ring;
 use muster::gossip::MAX_KEYS;
@@ -7,7 +6,7 @@ use muster::gossip::MAX_KEYS;
 /// A key of 16 bytes, for the seeds.
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODw==";
 
-/// Reads `input` as a keyring file.
+/// Parses `input` as a keyring file.
 pub fn run(input: &[u8]) {
     if let Ok(ring) = parse_ring(input) {
         let keys: Vec<String> = ring.keys().map(|key| key.reveal()).collect();
@@ -18,7 +17,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-/// Files as they are found.
+/// Typical keyring files.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let two = format!("[\n  \"{KEY}\",\n  \"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\"\n]\n");
     vec![

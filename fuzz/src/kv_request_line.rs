@@ -1,11 +1,10 @@
-//! The request line of `/v1/kv/` from anyone: path cleaned, unescaped and judged, parameters read, the operation made
-//! of them.
+//! Fuzzes the request line of `/v1/kv/`: path cleaning, decoding, parameters and the resulting operation.
 
 use muster::api::params::Params;
 use muster::api::read::{ReadMode, ReadOptions};
 use muster::api::{ApiError, kv, path};
 
-/// Reads `input` as `METHOD TARGET`, as the server does.
+/// Parses `input` as `METHOD TARGET`, as the server does.
 pub fn run(input: &[u8]) {
     let (method, target) = split(input, b' ');
     let (raw_path, query) = split(target, b'?');
@@ -35,7 +34,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-/// A refusal has a status of its kind and says why.
+/// An error must have a fitting status and a message.
 fn says_why(read: Result<(), ApiError>) {
     if let Err(refused) = read {
         assert!((400..600).contains(&refused.status), "refused with {}", refused.status);
@@ -47,7 +46,7 @@ fn split(bytes: &[u8], at: u8) -> (&[u8], &[u8]) {
     bytes.iter().position(|b| *b == at).map_or((bytes, &[][..]), |i| (&bytes[..i], &bytes[i + 1..]))
 }
 
-/// Request lines that clients send, and some that nobody should.
+/// Typical request lines, and some invalid ones.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     [
         ("get", "GET /v1/kv/greeting?raw"),

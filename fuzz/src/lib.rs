@@ -1,5 +1,5 @@
-//! What is fuzzed: one function a target, `run`, that takes any bytes and must not panic, and `seeds`, well-formed
-//! inputs to start from. The fuzzer's binaries and `tests/malformed.rs` call the same functions.
+//! The fuzz targets. Each has `run`, which takes any bytes and must not panic, and `seeds`, its initial corpus. The
+//! fuzzer's binaries and `tests/malformed.rs` call the same functions.
 
 pub mod acl_rules;
 pub mod catalog_body;

@@ -1,12 +1,12 @@
-//! A stream of RPC frames from a peer that may be anyone.
+//! Fuzzes a stream of RPC frames.
 
 use bytes::BytesMut;
 use muster::rpc::{FrameError, read_frame};
 
-/// Longest body taken here: small enough that inputs reach it.
+/// The body limit, small enough for inputs to reach it.
 const LIMIT: usize = 4096;
 
-/// Reads frames off `input` until it ends or is refused. However it is cut into reads, the same frames come out.
+/// Reads frames from `input` until its end or an error. The result must not depend on how it is split.
 pub fn run(input: &[u8]) {
     let whole = read_all(input, input.len().max(1));
     let bytewise = read_all(input, 1);
@@ -34,7 +34,7 @@ fn read_all(input: &[u8], at_a_time: usize) -> (Vec<Vec<u8>>, Option<FrameError>
     (bodies, None)
 }
 
-/// Frames as the wire format says: length, protocol, kind, method, id, patience, body.
+/// Frames in the wire format: length, protocol, kind, method, ID, timeout, body.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let request = frame(1, 515, 7, b"hello");
     let stream = [frame(0, 0, 0, b""), request.clone(), frame(2, 0, 7, &[7; 300]), frame(4, 0, 8, b"")].concat();

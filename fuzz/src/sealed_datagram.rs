@@ -1,4 +1,4 @@
-//! A datagram from anyone to a member with gossip keys: it opens only if it was sealed with one of them.
+//! Fuzzes gossip encryption: a datagram decrypts only if it was encrypted with a key of the keyring.
 
 use muster::gossip::{Keyring, is_sealed};
 use muster::model::GossipKey;
@@ -10,11 +10,11 @@ fn ring(keys: [u8; 2]) -> Keyring {
     ring
 }
 
-/// Opens `input`, then seals it and opens that.
+/// Decrypts `input`, then checks that it round-trips through encryption.
 pub fn run(input: &[u8]) {
     let member = ring([1, 2]);
     if let Ok(content) = member.open(input) {
-        // Only the seeds are sealed with these keys: a changed copy that still opens says what it said.
+        // Only the seeds are encrypted with these keys, so a mutation that still decrypts must have a seed's contents.
         assert!(seeds().iter().any(|(_, seed)| member.open(seed).as_ref() == Ok(&content)), "a forged datagram was opened");
     }
     let sealed = ring([2, 1]).seal(&[7; 12], input);
@@ -23,7 +23,7 @@ pub fn run(input: &[u8]) {
     assert!(ring([3, 4]).open(&sealed).is_err(), "a stranger does not");
 }
 
-/// Sealed, clear and cut datagrams.
+/// Encrypted, plaintext and truncated datagrams.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let sealed = ring([1, 2]).seal(&[3; 12], b"\0hello");
     let cut = sealed[..20].to_vec();

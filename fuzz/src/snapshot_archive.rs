@@ -1,14 +1,14 @@
-//! A snapshot archive, from an operator who may hold any file.
+//! Fuzzes snapshot archives.
 
 use muster::model::Timestamp;
 use muster::state::archive::{ArchiveReader, Meta, Tally, write};
 use muster::state::{Command, Condition, KvCommand, Stamped, State};
 use std::io::Cursor;
 
-/// Bytes of the state that are looked at together.
+/// Bytes of state per read.
 const PIECE: usize = 1000;
 
-/// Reads `input` in pieces, counting what it holds. What the archive vouches for is as long as it says.
+/// Reads `input` in pieces. A verified archive must have the length that it declares.
 pub fn run(input: &[u8]) {
     let Ok(mut reader) = ArchiveReader::open(input) else { return };
     let (mut tally, mut length) = (Tally::default(), 0);
@@ -28,7 +28,7 @@ pub fn run(input: &[u8]) {
     let _ = tally.finish();
 }
 
-/// Archives, and ways to spoil them.
+/// Valid and corrupt archives.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let mut state = State::default();
     let empty = archive(&state);

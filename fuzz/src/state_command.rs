@@ -1,4 +1,4 @@
-//! Commands in the log, as they come from a disk or a peer.
+//! Fuzzes the commands of the Raft log.
 
 use super::state_snapshot::registration;
 use muster::model::codec::{decode_compact, encode_compact_into};
@@ -7,7 +7,7 @@ use muster::state::{CatalogCommand, Command, Stamped, State};
 
 const VERSION: u8 = 1;
 
-/// Applies what `input` holds to a state and takes the state through a snapshot.
+/// Applies the commands in `input` to a state, and round-trips the state through a snapshot.
 pub fn run(input: &[u8]) {
     let Ok(commands) = decode_compact::<Vec<Command>>("commands", VERSION, input) else { return };
     let mut state = State::default();

@@ -1,18 +1,18 @@
-//! A snapshot of the state, from a disk or a peer that may hold anything.
+//! Fuzzes state snapshots.
 
 use muster::model::{NodeName, ServiceSpec, Timestamp};
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;
 use muster::state::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Stamped, State};
 
-/// Reads `input`. What is read is written back the same.
+/// Parses `input`. An accepted snapshot must round-trip.
 pub fn run(input: &[u8]) {
     let Ok(state) = State::decode(input) else { return };
     let again = state.encode();
     assert_eq!(State::decode(&again).as_ref(), Ok(&state), "a state reads back as another");
 }
 
-/// States with a little of everything, and ways to spoil them.
+/// Valid and corrupt snapshots with rows of every table.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let mut state = State::default();
     let mut index = 0;

@@ -1,11 +1,11 @@
-//! Whatever a disk gives back as the log's segments.
+//! Fuzzes recovery of the write-ahead log.
 //!
-//! Checksums would keep changed bytes from getting far, so an input is read three ways: as a segment's bytes, as
-//! instructions for sealed records that say anything, and as a wound to a log that was written honestly.
+//! Checksums would stop most mutations early, so an input is used three ways: as a segment's bytes, as instructions for
+//! arbitrary records with valid checksums, and as corruption of a valid log.
 
 use muster::raft::wal::{LogDamage, Recovered, recover_bytes};
 
-/// Where records begin in a segment, and how long a record is without its body.
+/// The offset of the first record, and the size of a record's header.
 const RECORDS: usize = 4096;
 const HEADER: usize = 49;
 
@@ -19,13 +19,13 @@ pub fn run(input: &[u8]) {
     let mut segment = segment_header(1);
     segment.extend_from_slice(input);
     for segments in [vec![input.to_vec()], vec![segment], instructed(input)] {
-        // A log or a refusal: either is right.
+        // Both a log and an error are valid results.
         let _ = recover(&segments);
     }
     wounded(input);
 }
 
-/// Recovers, twice the same, and holds what comes to the log's own laws.
+/// Recovers twice, checks that the results agree, and checks the log's invariants.
 fn recover(segments: &[Vec<u8>]) -> Result<Recovered, LogDamage> {
     let slices: Vec<&[u8]> = segments.iter().map(Vec::as_slice).collect();
     let recovered = recover_bytes(&slices);
@@ -81,8 +81,8 @@ fn append(segment: &mut Vec<u8>, number: u64, fields: Fields, body: &[u8]) {
     segment.extend(rest);
 }
 
-/// Eight bytes of `input` make a sealed record: its kind (or the next segment), and numbers near those expected or far
-/// from them.
+/// Each eight bytes of `input` become a record with a valid checksum, or a new segment. Its numbers are near the
+/// expected ones or far from them.
 fn instructed(input: &[u8]) -> Vec<Vec<u8>> {
     let mut segments = vec![segment_header(1)];
     let mut sequence = 1u64;
@@ -108,7 +108,7 @@ fn instructed(input: &[u8]) -> Vec<Vec<u8>> {
     segments
 }
 
-/// Entries of the honest log, and how many of them are in its first segment.
+/// The entries of the valid log, and how many are in its first segment.
 const ENTRIES: u64 = 12;
 const IN_FIRST: u64 = 7;
 
@@ -131,9 +131,8 @@ fn honest() -> Vec<Vec<u8>> {
     vec![first, second]
 }
 
-/// Each six bytes of `input` are a wound: a byte somewhere in the honest log is changed, or everything behind it
-/// zeroed. All that may come of it is a refusal or a shorter log: what is given back is what was written, from the
-/// first entry on.
+/// Each six bytes of `input` corrupt the valid log: one byte is changed, or the rest is zeroed. Recovery must fail or
+/// return a prefix of what was written.
 fn wounded(input: &[u8]) {
     let mut segments = honest();
     let whole = recover(&segments).expect("an honest log is read");
@@ -156,7 +155,7 @@ fn wounded(input: &[u8]) {
     }
 }
 
-/// Instructions for sound and unsound logs, the bytes of sound ones, and wounds.
+/// Instructions for valid and invalid logs, the bytes of valid ones, and corruptions.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let record = |kind: u8, index: u8| [kind * 16 + 1, 0, 0, index, index, 1, 5, 0];
     let sound: Vec<u8> = [record(CHECKPOINT, 0), record(VOTE, 0)].into_iter().chain((0..6).map(|i| record(ENTRY, i))).flatten().collect();

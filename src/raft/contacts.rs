@@ -1,7 +1,8 @@
-//! When each follower last answered a heartbeat of this leader.
+//! Tracks when each follower last answered this leader's heartbeats.
 //!
 //! openraft knows when the last answered heartbeat was *sent*, which is what a lease needs. That is one to two round
-//! trips ago even when all is well, so it cannot tell a distant follower from a lost one. Nothing here bears on safety.
+//! trips ago even on a healthy link, so it cannot distinguish a distant follower from a lost one. Safety does not
+//! depend on this module.
 
 use crate::model::{Instant, NodeId, VoterSets};
 use std::collections::BTreeMap;
@@ -9,11 +10,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// A later reply may have lain in a socket while this process stood still, and counts as of then.
+/// A later reply may have waited in a socket during a process stall, so it counts as received at this age.
 const MAX_REPLY_AGE: Duration = Duration::from_secs(2);
 /// A follower that has answered a heartbeat within this time is reachable.
 const RECENT_REPLY: Duration = Duration::from_secs(1);
-/// So many lost batches are no accident.
+/// This many consecutive lost batches indicate a broken link.
 const MAX_LOST_BATCHES: u32 = 2;
 
 /// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
@@ -37,9 +38,9 @@ impl Drop for InTransit {
 #[derive(Debug, Default)]
 pub(super) struct TermContacts {
     term: u64,
-    /// When this server was first seen to lead in it.
+    /// When this server was first seen as its leader.
     pub(super) since: Instant,
-    /// How long its election took, which tells how slow links and disks are.
+    /// How long the election took, which indicates how slow links and disks are.
     pub(super) election_took: Duration,
     /// The term and the start of its last campaign.
     campaigned: Option<(u64, Instant)>,
@@ -49,15 +50,15 @@ pub(super) struct TermContacts {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Contact {
     pub(super) at: Instant,
-    /// The shortest since it was last taken.
+    /// The minimum since it was last read.
     pub(super) min_round_trip: Option<Duration>,
     pub(super) round_trip: Duration,
-    /// Batches in a row that got no reply while it answered heartbeats.
+    /// Consecutive batches without a reply, while heartbeats were answered.
     lost_batches: u32,
 }
 
 impl Contacts {
-    /// The contacts of `term`, in which this server leads, or of a later one.
+    /// The contacts of this leader's `term`, or of a later one.
     pub(super) fn of(&self, term: u64, now: Instant) -> MutexGuard<'_, TermContacts> {
         let mut contacts = self.term.lock().expect("no panic while held");
         if term > contacts.term {
@@ -68,7 +69,7 @@ impl Contacts {
         contacts
     }
 
-    /// A batch of `bytes` leaves for a follower.
+    /// Records that a batch of `bytes` is sent to a follower.
     pub(super) fn send(self: &Arc<Contacts>, bytes: usize) -> InTransit {
         self.in_transit.fetch_add(bytes, Ordering::Relaxed);
         InTransit(self.clone(), bytes)
@@ -78,12 +79,12 @@ impl Contacts {
         self.in_transit.load(Ordering::Relaxed)
     }
 
-    /// This server begins a campaign.
+    /// Records the start of a campaign.
     pub(super) fn campaigns(&self, term: u64, now: Instant) {
         self.term.lock().expect("no panic while held").campaigned = Some((term, now));
     }
 
-    /// A follower has answered a heartbeat of `term`.
+    /// Records a follower's reply to a heartbeat of `term`.
     pub(super) fn answered(&self, term: u64, follower: NodeId, (sent, now): (Instant, Instant)) {
         let mut contacts = self.of(term, now);
         if contacts.term == term {
@@ -94,7 +95,7 @@ impl Contacts {
         }
     }
 
-    /// A batch for `follower` got no reply. That counts only if heartbeats get through.
+    /// Records a batch without a reply. It counts only if heartbeats get through.
     pub(super) fn lost_batch(&self, follower: NodeId, now: Instant) {
         if let Some(contact) = self.term.lock().expect("no panic while held").followers.get_mut(&follower) {
             contact.lost_batches = if now.since(contact.at) < RECENT_REPLY { contact.lost_batches + 1 } else { 0 };
@@ -103,17 +104,17 @@ impl Contacts {
 }
 
 impl TermContacts {
-    /// Something was committed, so entries get through.
+    /// Called after a commit, which proves that entries get through.
     pub(super) fn forget_lost_batches(&mut self) {
         self.followers.values_mut().for_each(|contact| contact.lost_batches = 0);
     }
 
-    /// Whether every majority has a follower that heartbeats reach and entries do not, as with a wrong MTU.
+    /// Whether every quorum includes a follower that gets heartbeats but no entries, as with an MTU black hole.
     pub(super) fn cannot_replicate(&self, voters: &VoterSets) -> bool {
         !voters.has_majority(|id| self.followers.get(&id).is_none_or(|contact| contact.lost_batches < MAX_LOST_BATCHES))
     }
 
-    /// The latest time since which a majority has answered. The leader itself counts as of `now`.
+    /// The latest time since which a quorum has responded. The leader itself counts as of `now`.
     pub(super) fn of_quorum(&self, leader: NodeId, voters: &VoterSets, now: Instant) -> Option<Instant> {
         let has_answered = |id, since| id == leader || self.followers.get(&id).is_some_and(|contact| contact.at >= since);
         let times = self.followers.values().map(|contact| contact.at).chain([now]);

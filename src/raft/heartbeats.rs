@@ -1,5 +1,5 @@
-//! The task that sends a leader's heartbeats, has a leader without a quorum give way, and tells whether this server is
-//! cut off.
+//! The task that sends a leader's heartbeats, steps down without a quorum (CheckQuorum), and reports whether this
+//! server is cut off from the leader.
 
 use super::handle::{Raft, RaftInner};
 use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
@@ -10,23 +10,23 @@ use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A server that has not been in contact with a leader for so long is cut off. An election on a LAN is over by then.
+/// A server without leader contact for this long is cut off. A LAN election is over by then.
 const CUT_OFF_AFTER: Duration = Duration::from_millis(1_500);
-/// So is one that hears the leader, and whose log is so far behind.
+/// So is one that gets heartbeats but whose log is this far behind.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
-/// How often a follower looks whether it is cut off.
+/// How often a follower checks whether it is cut off.
 const FOLLOWER_INTERVAL: Duration = Duration::from_millis(250);
-/// A leader gives way after so many heartbeats without a quorum. They are counted and not timed, so that a pause of the
-/// whole cluster costs no election.
+/// A leader steps down after this many heartbeats without a quorum. They are counted, not timed, so that a stall of the
+/// whole cluster causes no election.
 const MAX_UNANSWERED: u32 = 40;
-/// A leader whose removal is committed leads on for so many heartbeats, in which openraft hands over.
+/// A leader whose removal is committed stays for this many heartbeats, while openraft transfers leadership.
 const MAX_WHILE_REMOVED: u32 = 4;
 /// How long a leader that could not replicate does not campaign. It has the longest log, and would win again.
 const ABSTENTION: Duration = Duration::from_secs(5);
-/// How often round trips are held against the limit.
+/// How often round trips are checked against the supported limit.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What the task counts within one term.
+/// Counters for one term.
 #[derive(Default)]
 struct TermCounts {
     term: u64,
@@ -36,7 +36,7 @@ struct TermCounts {
     round_trips_due: Option<Instant>,
 }
 
-/// Runs until the log stops.
+/// Runs until Raft stops.
 pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Option<()> {
     let (mut leadership, mut metrics) = inner.upgrade().map(|inner| (inner.leadership.clone(), inner.core.server_metrics()))?;
     let mut counts = TermCounts::default();
@@ -64,13 +64,13 @@ pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Op
 }
 
 impl<R: Runtime> Raft<R> {
-    /// What a leader does once in each heartbeat interval.
+    /// One heartbeat interval of a leader.
     async fn lead(&self, leadership: Leadership, counts: &mut TermCounts) -> Option<()> {
         self.0.core.trigger().heartbeat().await.ok()?;
         self.warn_of_long_round_trips(leadership.term, &mut counts.round_trips_due);
         self.step_down_if_removed(&mut counts.while_removed).await?;
         let now = R::boot_time();
-        // What counts for stale reads when this server no longer leads.
+        // Recorded for stale reads after this server has lost leadership.
         self.quorum_contact(leadership.term, now).inspect(|at| _ = self.0.freshness.as_of.fetch_max(at.as_nanos(), Ordering::Relaxed));
         // A follower syncs a new leader's vote and first entry before it answers.
         let is_starting = {
@@ -85,7 +85,7 @@ impl<R: Runtime> Raft<R> {
         self.step_down_if_stuck(leadership, &mut counts.committed).await
     }
 
-    /// Heartbeats that get through would keep a leader in office whose entries do not.
+    /// Without this, a leader whose heartbeats get through but whose entries do not would never be replaced.
     async fn step_down_if_stuck(&self, leadership: Leadership, known: &mut Option<Index>) -> Option<()> {
         let (committed, last) = {
             let metrics = self.0.core.data_metrics();
@@ -110,7 +110,7 @@ impl<R: Runtime> Raft<R> {
         Some(())
     }
 
-    /// openraft would wait one of its own heartbeat intervals for this, which are long.
+    /// openraft would wait for one of its own long heartbeat intervals.
     async fn step_down_if_removed(&self, while_removed: &mut u32) -> Option<()> {
         let (vote, committed) = {
             let metrics = self.0.core.server_metrics();

@@ -1,4 +1,4 @@
-//! Answers Raft's calls from other servers.
+//! Handles Raft's RPCs from other servers.
 
 use super::handle::Raft;
 use super::leadership::RaftRole;
@@ -20,17 +20,17 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering as Atomic;
 use tokio::sync::OwnedMutexGuard;
 
-/// An append up to this long is taken on as long as there is any space.
+/// An append up to this size is accepted as long as there is any disk space.
 const FEW_BYTES: usize = 64 * 1024;
 
-/// What a call could not be answered with, as text for the caller's log.
+/// Formats an error for the caller's log.
 fn text(error: impl Display) -> String {
     error.to_string()
 }
 
 impl<R: Runtime> Raft<R> {
-    /// Answers another server's call of one of [`method`]'s procedures. The error is a text for the caller. A snapshot
-    /// goes on being installed if the future is dropped.
+    /// Handles one of the RPCs in [`method`]. The error is a message for the caller. A snapshot install continues if
+    /// the future is dropped.
     pub async fn handle_rpc(&self, method: Method, body: Bytes) -> Result<Bytes, String> {
         let me = self.0.id;
         if self.0.closing.load(Atomic::Acquire) || self.leadership().role == RaftRole::Stopped {
@@ -50,9 +50,8 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// Whether entries of so many bytes have to wait: until the next snapshot has given the log's space back, or, if it
-    /// cannot, for as long as they could stop openraft itself. A few bytes are always taken on: a new leader's first
-    /// entry among them.
+    /// Whether entries of this size must wait: until the next snapshot has freed the log's space or, if it cannot, as
+    /// long as they could stop openraft. A small append, such as a new leader's first entry, is always accepted.
     fn has_no_room_for(&self, bytes: usize) -> bool {
         let is_short = || self.space() == DiskSpace::Short && !self.0.stays_short.load(Atomic::Acquire);
         self.0.space.is_exhausted() || (bytes > FEW_BYTES && is_short())
@@ -67,7 +66,7 @@ impl<R: Runtime> Raft<R> {
         self.follow_append(append).await.map_err(text)
     }
 
-    /// Refuses what no leader sends: taken for one, it could make this server lead without an election.
+    /// Rejects a vote that no leader would send. Accepting it could make this server leader without an election.
     fn is_of_a_leader(&self, vote: &Vote<R>) -> Result<(), String> {
         match vote.committed && vote.leader_id.voted_for != self.0.id {
             true => Ok(()),
@@ -108,8 +107,7 @@ impl<R: Runtime> Raft<R> {
             return Ok(PartReply::Settled(newest));
         }
         self.promise(&part.vote).await;
-        // One snapshot at a time; while one is being installed, whoever repeats its last part waits here for the
-        // outcome.
+        // One snapshot at a time. A retry of its last chunk waits here for the install's result.
         let mut slot = self.0.incoming.clone().lock_owned().await;
         if self.0.snapshots.current().is_some_and(|(meta, _)| meta.last_log_id >= part.offer.last) {
             return self.follow(part.vote).await.map(PartReply::Settled);
@@ -125,7 +123,7 @@ impl<R: Runtime> Raft<R> {
                 Ok(PartReply::Wants(offset))
             }
             PartOutcome::Whole => {
-                // In a task of its own: the caller may give up, the installation may not stop half-way.
+                // Spawned, because the caller may give up but the install must not stop midway.
                 let done = R::spawn(self.clone().install(incoming, part.vote, slot));
                 done.await.map_err(text)?
             }
@@ -142,10 +140,10 @@ impl<R: Runtime> Raft<R> {
         IncomingSnapshot::begin(snapshots.disk(), offer).map_err(text)
     }
 
-    /// Follows the leader of `vote` unless a newer one is known; returns whom this server follows then.
+    /// Follows the leader of `vote` unless a newer one is known, and returns this server's vote.
     ///
-    /// A leader takes the reply to a snapshot for a promise like that to an append, so it needs one behind it: an
-    /// append of nothing.
+    /// A leader treats the reply to a snapshot as a promise not to vote, like the reply to an append. So this handles
+    /// an empty append first.
     async fn follow(&self, vote: Vote<R>) -> Result<Vote<R>, String> {
         let nothing = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         match self.follow_append(nothing).await.map_err(text)? {
@@ -170,7 +168,7 @@ impl<R: Runtime> Raft<R> {
     }
 }
 
-/// Refuses entries that do not follow one another, which a log could not hold.
+/// Rejects entries that are not consecutive.
 fn are_in_a_row<R: Runtime>(append: &AppendEntriesRequest<Types<R>>) -> Result<(), String> {
     let mut before = append.prev_log_id;
     for entry in &append.entries {
@@ -183,7 +181,7 @@ fn are_in_a_row<R: Runtime>(append: &AppendEntriesRequest<Types<R>>) -> Result<(
     is_in_its_log::<R>(&append.vote, before)
 }
 
-/// Refuses a last entry of a later term than the leader's, which it cannot hold.
+/// Rejects a last entry from a later term than the leader's own.
 fn is_in_its_log<R: Runtime>(leader: &Vote<R>, last: Option<LogId<R>>) -> Result<(), String> {
     match last {
         Some(id) if id.committed_leader_id().term > leader.leader_id.term => {
@@ -193,7 +191,7 @@ fn is_in_its_log<R: Runtime>(leader: &Vote<R>, last: Option<LogId<R>>) -> Result
     }
 }
 
-/// Refuses a vote that claims to have been won before it was cast.
+/// Rejects a vote request that is already marked as committed.
 fn is_of_a_candidate<R: Runtime>(ask: &VoteRequest<Types<R>>) -> Result<(), String> {
     match ask.vote.committed {
         true => Err(format!("vote {} is asked for and claims to have been won", ask.vote)),

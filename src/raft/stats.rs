@@ -1,4 +1,4 @@
-//! What an operator is shown.
+//! Raft's state, for operator endpoints and autopilot.
 
 use super::contacts::Contact;
 use super::handle::Raft;
@@ -10,66 +10,66 @@ use openraft::rt::watch::WatchReceiver as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A server of the configuration.
+/// A member of the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfiguredServer {
     /// Its name and address.
     pub server: Server,
-    /// Whether its vote counts.
+    /// Whether it is a voter.
     pub suffrage: Suffrage,
 }
 
-/// The servers that take part, as of the newest entry that says so, committed or not.
+/// The newest Raft configuration, committed or not.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// That entry; 0 before the first.
+    /// The index of its log entry; 0 before the first.
     pub index: Index,
-    /// The servers by id.
+    /// All voters and non-voters.
     pub servers: BTreeMap<NodeId, ConfiguredServer>,
-    /// Of whom a leader needs a majority.
+    /// The voter sets in which a leader needs a quorum: two during joint consensus.
     pub voter_sets: VoterSets,
 }
 
 impl Configuration {
-    /// How many servers vote. While voters are being changed, the old and the new ones.
+    /// The number of voters. During joint consensus, the old and the new ones.
     pub fn voters(&self) -> usize {
         self.voter_sets.everyone().len()
     }
 }
 
-/// How far another server is, as its leader knows.
+/// A follower's replication progress, as its leader knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerProgress {
-    /// The last entry it is known to hold.
+    /// Its match index.
     pub matched: Option<Index>,
     /// How long ago it last answered a heartbeat; `None` if it never has.
     pub last_contact: Option<Duration>,
 }
 
-/// This server's log in numbers. Terms and indexes are 0 before the first.
+/// This server's Raft statistics. Terms and indexes are 0 before the first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftStats {
-    /// What this server is.
+    /// This server's current role.
     pub role: RaftRole,
     /// The newest term.
     pub term: u64,
     /// The last entry of the log.
     pub last_log_index: Index,
-    /// Its term.
+    /// The term of the last entry.
     pub last_log_term: u64,
     /// The last entry known to be committed.
     pub commit_index: Index,
     /// The last entry applied.
     pub applied_index: Index,
-    /// The last entry that the newest snapshot holds.
+    /// The last entry in the newest snapshot.
     pub snapshot_index: Index,
-    /// Its term.
+    /// The term of that entry.
     pub snapshot_term: u64,
     /// How long ago the leader was heard from: zero on the leader, `None` if never.
     pub last_contact: Option<Duration>,
-    /// Who takes part.
+    /// The newest configuration.
     pub configuration: Configuration,
-    /// On the leader, how far the others are.
+    /// The followers' progress; empty unless this server is the leader.
     pub peers: BTreeMap<NodeId, PeerProgress>,
 }
 
@@ -82,7 +82,7 @@ fn term<R: Runtime>(id: &Option<LogId<R>>) -> u64 {
 }
 
 impl<R: Runtime> Raft<R> {
-    /// Who takes part.
+    /// The newest configuration, committed or not.
     pub fn configuration(&self) -> Configuration {
         let metrics = self.0.core.server_metrics();
         let stored = metrics.borrow_watched().membership_config.clone();
@@ -94,19 +94,19 @@ impl<R: Runtime> Raft<R> {
         Configuration { index: index::<R>(stored.log_id()), servers: servers.collect(), voter_sets }
     }
 
-    /// How far the other servers are; empty unless this one leads.
+    /// The followers' progress; empty unless this server is the leader.
     pub fn peers(&self) -> BTreeMap<NodeId, PeerProgress> {
         let Some(replication) = self.0.core.data_metrics().borrow_watched().replication.clone() else { return BTreeMap::new() };
         let (leadership, now) = (self.leadership(), R::boot_time());
         let contacts = leadership.is_us().then(|| self.0.contacts.of(leadership.term, now));
-        // Replies from afar come in bunches, up to two heartbeats apart. That is no sign of ill health.
+        // Replies from a distant follower arrive in bursts, up to two heartbeats apart, which is healthy.
         let silence = |contact: &Contact| now.since(contact.at).saturating_sub(contact.round_trip.min(self.0.tuning.heartbeat() * 2));
         let contact = |id: &NodeId| contacts.as_ref()?.followers.get(id).map(silence);
         let others = replication.iter().filter(|(id, _)| **id != self.0.id);
         others.map(|(id, at)| (*id, PeerProgress { matched: at.as_ref().map(|at| at.index()), last_contact: contact(id) })).collect()
     }
 
-    /// This server's log in numbers.
+    /// A snapshot of this server's Raft statistics.
     pub fn stats(&self) -> RaftStats {
         let leadership = self.leadership();
         let metrics = self.0.core.data_metrics();

@@ -1,76 +1,74 @@
-//! Every bound of the calls between agents, and what happens at it.
+//! The limits and timeouts of RPC, and what happens when each is reached.
 
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The usual [`RpcLimits::frame`]. Whatever agents send each other has to fit.
+/// The default of [`RpcLimits::frame`]. Every request between agents must fit.
 pub const FRAME_BYTES: usize = 8 << 20;
 
-/// Bytes a second below which a transfer is given up: an eighth of the slowest supported link, which several share.
+/// A transfer below this many bytes per second is aborted. It is an eighth of the slowest supported link, which several
+/// transfers may share.
 pub(super) const MIN_RATE: usize = 16_000;
 
-/// The longest that `bytes` take to transfer at the minimum rate.
+/// The time that `bytes` take at the minimum rate.
 pub fn transfer_time(bytes: usize) -> Duration {
     Duration::from_millis((bytes / (MIN_RATE / 1_000)) as u64)
 }
 
-/// Bounds of one side. Both sides of a cluster should agree on [`frame`](RpcLimits::frame); the others are each side's
-/// own.
+/// One agent's RPC limits. All agents should agree on [`frame`](RpcLimits::frame); the others are local.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RpcLimits {
-    /// Longest body of a request in bytes. A longer call is not sent, and a longer frame closes the connection.
+    /// The maximum size of a request body. A larger call is not sent, and a larger frame closes the connection.
     pub frame: usize,
-    /// Longest body of a reply in bytes: a reader may ask for everything below a prefix. A longer reply is refused in
-    /// its stead.
+    /// The maximum size of a reply body, which may list a whole prefix. A larger reply is replaced by an error.
     pub reply: usize,
-    /// Calls of one peer without a reply yet. The next is not sent ([`Cause::QueueFull`](super::Cause::QueueFull)).
+    /// Calls in flight to one peer. Further ones fail with [`Cause::QueueFull`](super::Cause::QueueFull).
     pub calls: usize,
-    /// Bytes that wait to be written to one peer, beyond the one frame always allowed. The next call is not sent.
+    /// Bytes queued for one peer, beyond the one frame that is always allowed. Further calls are not sent.
     pub queue_bytes: usize,
-    /// Requests of one connection being handled, those of long patience apart. No more is read until one is done.
+    /// Concurrent requests per connection, without blocking queries. At the limit, reading pauses.
     pub in_flight: usize,
-    /// Bytes of bodies of one connection being handled, beyond the one always allowed. No more is read until one is
-    /// done.
+    /// Bytes of request bodies in flight per connection, beyond the one that is always allowed. At the limit, reading
+    /// pauses.
     pub in_flight_bytes: usize,
-    /// Requests of one connection with more than [`long_wait`](RpcLimits::long_wait) of patience. The next is answered
-    /// [`Cause::Busy`](super::Cause::Busy).
+    /// Blocking queries per connection: requests with a timeout above [`long_wait`](RpcLimits::long_wait). Further ones
+    /// get [`Cause::Busy`](super::Cause::Busy).
     pub waiting: usize,
-    /// The patience from which a request is a wait: it would hold back-pressure on others for too long, so it is
-    /// counted apart.
+    /// The timeout from which a request counts as a blocking query. Those are counted separately, because they would
+    /// apply backpressure to others for too long.
     pub long_wait: Duration,
-    /// Connections from one address. The next is refused with a text and closed.
+    /// Further connections from the address get an error and are closed.
     pub connections_per_address: usize,
-    /// From a connection's acceptance to its hello. Then it is closed.
+    /// The timeout from accepting a connection to its hello.
     pub handshake: Duration,
-    /// From the first SYN to the peer's hello. Then the dial has failed.
+    /// The timeout from the first SYN to the peer's hello.
     pub dial: Duration,
-    /// How long a peer may stay silent while it owes a reply, before calls that can go elsewhere do. A handling side
-    /// says that it is alive at a third of this.
+    /// How long a peer that owes a reply may be silent before retryable calls go elsewhere. A server sends keepalives
+    /// at a third of this.
     pub unresponsive: Duration,
-    /// A client agent probes a server that it has not heard for so long before it sends a write. The link may have been
-    /// cut meanwhile, and the write's outcome would be unknown. Servers know from heartbeats that their leader is
-    /// there.
+    /// After this much silence a client agent probes its server before it sends a write, whose outcome on a dead link
+    /// would be unknown. Servers rely on their leader's heartbeats instead.
     pub unprobed: Duration,
-    /// The same, before the connection is dropped. It outlasts packets that are held for 2 s at a round trip of 500 ms.
-    /// A stream that sat through a partition goes on only after TCP's long back-off: a new one is faster.
+    /// How long a peer that owes a reply may be silent before the connection is dropped. It outlasts packets held for 2
+    /// s at a round trip of 500 ms. After a partition a new connection is faster than TCP's retransmission backoff.
     pub silence: Duration,
-    /// How long a call that waits [while its peer is alive](super::CallTimeout::WhileAlive) may outlast its timeout.
-    /// The peer may be passing it on over a narrow link, and has deadlines of its own.
+    /// How long a call that waits [while its peer is alive](super::CallTimeout::WhileAlive) may exceed its timeout. The
+    /// peer may be forwarding it over a narrow link, and has its own timeouts.
     pub overtime: Duration,
-    /// How long a connection without calls is kept. The answering side waits twice as long, so that no call meets a
-    /// closing door.
+    /// How long a client keeps an idle connection. The server waits twice as long, so that no call races with its
+    /// close.
     pub idle: Duration,
-    /// How long written bytes may stay unaccepted by a peer that reads nothing. Then the connection is dropped.
+    /// The connection is dropped if the peer accepts no written bytes for this long.
     pub stalled: Duration,
 }
 
-/// The bounds of a listener, which can be replaced while it serves. Clones are the same bounds.
+/// A listener's reloadable limits, shared between clones.
 #[derive(Debug, Clone)]
 pub struct ListenerLimits(Arc<ArcSwap<RpcLimits>>);
 
 impl ListenerLimits {
-    /// Connections that come from now on have these.
+    /// Applies `limits` to new connections.
     pub fn replace(&self, limits: RpcLimits) {
         self.0.store(Arc::new(limits));
     }

@@ -1,8 +1,9 @@
-//! Large bodies in parts, so that small frames pass them and the link's queue stays short.
+//! Sends large bodies in chunks with flow control, so that small frames can overtake them and the link's queue stays
+//! short.
 //!
-//! TCP fills whatever queue a link has, and everything else on that link then waits behind it, heartbeats too. So the
-//! receiver acknowledges each part, and the sender keeps only as much unacknowledged as adds little delay (the idea of
-//! LEDBAT, RFC 6817). The acknowledgements also show the sender that its peer is alive.
+//! TCP fills a link's buffer, and all other traffic then waits behind it, heartbeats too. So the receiver acknowledges
+//! each chunk, and the sender limits the unacknowledged bytes to what adds little delay (as in LEDBAT, RFC 6817). The
+//! acknowledgements also serve as keepalives.
 
 use super::frame::{Frame, FrameError, FrameKind};
 use crate::model::Instant;
@@ -10,18 +11,18 @@ use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The window of a new transfer, and the longest body that is sent whole: a quarter of a second at 1 Mbit/s.
+/// The initial window, and the largest body that is sent whole: 250 ms at 1 Mbit/s.
 const MIN_WINDOW: usize = 32 << 10;
 const MAX_WINDOW: usize = 16 << 20;
 const MAX_PART: usize = 256 << 10;
-/// The delay that a transfer may add, beyond one round trip. That one is left to TCP's own slow start.
+/// The queueing delay that a transfer may add, beyond one round trip for TCP's own slow start.
 const TARGET_DELAY: Duration = Duration::from_millis(150);
-/// The link time of what may be sent at once when a transfer resumes.
+/// The largest burst when a transfer resumes, as link time.
 const MAX_BURST: Duration = Duration::from_millis(250);
-/// After a longer pause the link may have changed.
+/// After a longer idle time the window is reset, because the link may have changed.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether `frame` is sent in parts to a peer that reads them.
+/// Whether `frame` is chunked for a peer that supports it.
 pub(super) fn is_large(frame: &Frame) -> bool {
     frame.body.len() > MIN_WINDOW && ends_parts(frame.kind)
 }
@@ -30,18 +31,18 @@ fn ends_parts(kind: FrameKind) -> bool {
     matches!(kind, FrameKind::Request | FrameKind::Reply | FrameKind::Refusal)
 }
 
-/// Sends large frames one after the other. The last part of each has the frame's own kind.
+/// Sends large frames one at a time. The last chunk of each has the frame's own kind.
 pub(super) struct PartSender {
     frames: VecDeque<Frame>,
-    /// Whether parts of the first frame have been sent.
+    /// Whether chunks of the first frame have been sent.
     has_begun: bool,
     bytes: usize,
-    /// When each unacknowledged part was sent, its length, and the bytes in flight then.
+    /// For each unacknowledged chunk: its send time, its length, and the bytes then in flight.
     unacknowledged: VecDeque<(Instant, usize, usize)>,
     in_flight: usize,
     window: usize,
     min_delay: Duration,
-    /// When the last acknowledgement came, and how long it took.
+    /// The arrival of the last acknowledgement, and its delay.
     last: (Instant, Duration),
 }
 
@@ -56,7 +57,7 @@ impl PartSender {
         self.frames.push_back(frame);
     }
 
-    /// The calls whose frames have not been sent to their end.
+    /// The calls whose frames are not completely sent.
     pub(super) fn unfinished(&self) -> impl Iterator<Item = u64> {
         self.frames.iter().map(|frame| frame.id)
     }
@@ -66,19 +67,19 @@ impl PartSender {
         self.bytes - self.frames.front().map_or(0, |frame| frame.body.len())
     }
 
-    /// Since when the oldest part has been waiting for its acknowledgement.
+    /// The send time of the oldest unacknowledged chunk.
     pub(super) fn waits_since(&self) -> Option<Instant> {
         self.unacknowledged.front().map(|(sent, ..)| *sent)
     }
 
-    /// Drops the frame of call `id`. If it was begun, the empty part that is returned tells the receiver.
+    /// Drops the frame of call `id`. If it was partly sent, returns an empty chunk that tells the receiver.
     pub(super) fn withdraw(&mut self, id: u64) -> Option<Frame> {
         let at = self.frames.iter().position(|frame| frame.id == id)?;
         self.bytes -= self.frames.remove(at)?.body.len();
         (at == 0 && std::mem::take(&mut self.has_begun)).then(|| Frame::plain(FrameKind::Part, id, Bytes::new()))
     }
 
-    /// The next part, if the window has room or `is_paced` is false.
+    /// The next chunk, if the window allows it or `is_paced` is false.
     pub(super) fn next(&mut self, now: impl FnOnce() -> Instant, is_paced: bool) -> Option<Frame> {
         if self.frames.is_empty() || is_paced && self.in_flight >= self.window {
             return None;
@@ -89,7 +90,7 @@ impl PartSender {
         }
         let first = self.frames.front_mut()?;
         let length = (self.window / 4).clamp(MIN_WINDOW / 2, MAX_PART);
-        // The receiver acknowledges a last part only if it knows that there were others.
+        // The receiver acknowledges a last chunk only if it has seen earlier ones.
         self.has_begun = first.body.len() > length || !self.has_begun;
         let part = match self.has_begun {
             true => Frame::plain(FrameKind::Part, first.id, first.body.split_to(length.min(first.body.len() - 1))),
@@ -101,7 +102,7 @@ impl PartSender {
         Some(part)
     }
 
-    /// A whole window at once would queue at the link, where acknowledgements had spread it over a round trip.
+    /// Limits the burst after an idle time. A whole window at once would queue at the link.
     fn resume(&mut self, now: Instant) {
         let (at, delay) = self.last;
         if now.since(at) > RESTART_AFTER {
@@ -111,13 +112,13 @@ impl PartSender {
         }
     }
 
-    /// The receiver has read the oldest unacknowledged part.
+    /// Handles the acknowledgement of the oldest chunk.
     pub(super) fn acknowledged(&mut self, now: Instant) {
         let Some((sent, length, in_flight)) = self.unacknowledged.pop_front() else { return };
         let delay = now.since(sent);
         (self.min_delay, self.last) = (self.min_delay.min(delay), (now, delay));
         let max_delay = self.min_delay * 2 + TARGET_DELAY;
-        // The window has grown since that part left, and a full link's delay with it.
+        // The window has grown since that chunk was sent, and on a saturated link so has the delay.
         let delay_now = delay.mul_f64(self.window as f64 / in_flight.max(self.window / 2) as f64);
         if delay > max_delay {
             self.window = self.window.saturating_sub(length / 2).max(MIN_WINDOW);
@@ -128,13 +129,13 @@ impl PartSender {
     }
 }
 
-/// Joins parts to the frames that they were cut from.
+/// Reassembles chunked frames.
 #[derive(Default)]
 pub(super) struct PartReceiver {
     begun: Option<(u64, BytesMut)>,
 }
 
-/// What a frame was to a [`PartReceiver`].
+/// The result of passing a frame to a [`PartReceiver`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Received {
     /// The frame itself, or the one that it completes.
@@ -144,12 +145,12 @@ pub(super) struct Received {
 }
 
 impl PartReceiver {
-    /// Whether a frame has arrived in part.
+    /// Whether a frame is partly received.
     pub(super) fn has_begun(&self) -> bool {
         self.begun.is_some()
     }
 
-    /// Takes any frame. Joined bodies may have up to `limit` bytes.
+    /// Handles any frame. A reassembled body may have up to `limit` bytes.
     pub(super) fn take(&mut self, frame: Frame, limit: usize) -> Result<Received, FrameError> {
         let is_last = ends_parts(frame.kind) && self.begun.as_ref().is_some_and(|(id, _)| *id == frame.id);
         if frame.kind != FrameKind::Part && !is_last {
@@ -183,8 +184,7 @@ mod tests {
         Frame::plain(FrameKind::Reply, id, (0..bytes).map(|n| (n % 251) as u8).collect())
     }
 
-    /// Sends `bytes` over a link. Returns how long that took, and how long anything else would have queued behind each
-    /// part.
+    /// Simulates sending `bytes` over a link. Returns the duration, and the queueing delay behind each chunk.
     fn transfer(bytes: usize, bandwidth: u64, round_trip: Duration) -> (Duration, Vec<Duration>) {
         let start = Instant::from_nanos(10_000_000_000);
         let (mut sender, mut acknowledgements) = (PartSender::new(), VecDeque::new());

@@ -1,4 +1,4 @@
-//! What is wrong with certificates that can be read. None of it stops a start: DNS and plain HTTP would stop too.
+//! Faults of certificates that parse. None prevents startup, which would also take down DNS and plaintext HTTP.
 
 use super::certificate::{self, CertificateHash, CertificateLimits, TlsRole, hash_of};
 use super::files::TlsFileError;
@@ -8,7 +8,7 @@ use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::path::{Path, PathBuf};
 
-/// Certificates of which one has to be within its dates: an agent's own, or all that it trusts.
+/// Certificates of which at least one must be currently valid: an agent's own, or all its CAs.
 #[derive(Debug, Clone)]
 pub(super) struct DatedFile {
     path: PathBuf,
@@ -22,7 +22,7 @@ impl DatedFile {
         DatedFile { path: path.to_owned(), is_own, certificates }
     }
 
-    /// The error if none is within its dates.
+    /// The error if all are expired or not yet valid.
     pub(super) fn fault(&self, now: UnixTime) -> Option<TlsFileError> {
         let faults: Vec<String> = self.certificates.iter().map(|(_, limits)| limits.date_fault(now)).collect::<Option<_>>()?;
         let (path, fault) = (self.path.clone(), faults.first()?);
@@ -32,7 +32,7 @@ impl DatedFile {
         })
     }
 
-    /// Warnings about single certificates, if others are within their dates.
+    /// Warnings about single invalid certificates, if others are valid.
     pub(super) fn warnings(&self, now: UnixTime) -> impl Iterator<Item = String> {
         let faults = self.certificates.iter().filter(move |_| self.fault(now).is_none()).filter_map(move |(_, one)| one.date_fault(now));
         faults.map(|fault| format!("{}: a CA certificate in it {fault}, and is left out", self.path.display()))
@@ -43,7 +43,7 @@ impl DatedFile {
     }
 }
 
-/// Why an agent would refuse its own certificate. Others most likely trust the same CAs.
+/// Why an agent would reject its own certificate. Other agents most likely trust the same CAs.
 #[derive(Debug, Clone)]
 pub(super) struct OwnRefusal {
     pub(super) error: TlsFileError,
@@ -51,7 +51,7 @@ pub(super) struct OwnRefusal {
     pub(super) is_certain: bool,
 }
 
-/// Holds `chain` against the agent's own CAs, in each of its `roles`.
+/// Verifies `chain` against the agent's own CAs, in each of its `roles`.
 pub(super) fn own_refusal(
     path: &Path,
     chain: &[CertificateDer<'_>],

@@ -1,4 +1,4 @@
-//! What the file may say, and where the snapshots of different logs end. Whole recoveries are played with processes.
+//! Parsing of the file, and the snapshot positions for different logs. Process tests cover whole recoveries.
 
 use super::{SurvivorList, recovered};
 use crate::model::{NodeId, NodeName, VoterSets};

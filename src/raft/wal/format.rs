@@ -236,7 +236,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// A segment's file name in the log's folder.
+/// A segment's file name in the log's directory.
 pub fn file_name(number: u64) -> String {
     format!("{number:016}.wal")
 }

@@ -1,22 +1,18 @@
-//! Who started whom, as Linux tells it in `/proc` (proc(5)).
+//! The process tree, from `/proc` (proc(5)).
 
 use rustix::process::Pid;
 use std::collections::BTreeMap;
 
-/// A process below another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Descendant {
-    /// Its number.
     pub id: Pid,
-    /// The number of its process group.
     pub group: Pid,
 }
 
-/// The same with its parent.
+/// A process with its parent's PID.
 type DescendantRow = (Descendant, i32);
 
-/// What `ancestor` started, and what that started, and so on. A process whose parent ends while this looks may be
-/// missed: look again until nothing is left.
+/// All descendants of `ancestor`. One whose parent exits during the scan may be missed, so repeat until none is left.
 pub fn descendants(ancestor: Pid) -> Vec<Descendant> {
     let mut children: BTreeMap<i32, Vec<Descendant>> = BTreeMap::new();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -35,7 +31,7 @@ pub fn descendants(ancestor: Pid) -> Vec<Descendant> {
     found
 }
 
-/// A line of `/proc/<id>/stat`: number, name in parentheses (in which there may be anything), state, parent, group.
+/// Parses `/proc/<id>/stat`: PID, name in parentheses (which may contain anything), state, parent and group.
 fn row(stat: &str) -> Option<DescendantRow> {
     let (id, rest) = stat.split_once(' ')?;
     let mut fields = rest.rsplit_once(')')?.1.split_whitespace().skip(1).map(|field| field.parse::<i32>().ok());
@@ -60,8 +56,8 @@ mod tests {
 
     #[test]
     fn what_a_child_started_in_another_session_is_found() {
-        // The shell waits for what it started, and that for the end of the input, which a shell keeps from its
-        // background commands.
+        // The shell waits for its child, which waits for EOF on stdin. A shell would not give stdin to a background
+        // command by default.
         let mut shell = Command::new("sh");
         shell.args(["-c", "exec 3<&0; setsid sh -c 'echo $$; read line' <&3 & wait"]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = shell.spawn().expect("a shell");

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 type Request = AppendEntriesRequest<Types<Tokio>>;
 type Reply = AppendEntriesResponse<Types<Tokio>>;
 
-/// A server that answers when told to.
+/// A mock follower that replies on request.
 #[derive(Clone, Default)]
 struct Follower(Arc<Mutex<Vec<(Request, oneshot::Sender<Reply>)>>>);
 
@@ -35,7 +35,7 @@ impl PeerCalls for Follower {
 }
 
 impl Follower {
-    /// How many requests have come that are not answered.
+    /// The number of unanswered requests.
     fn asked(&self) -> usize {
         self.0.lock().unwrap().len()
     }
@@ -53,7 +53,7 @@ fn id(index: u64) -> LogId<Tokio> {
     LogId::<Tokio>::new_term_index(1, index)
 }
 
-/// After entry `prev`, with the `count` entries that follow it.
+/// An append of the `count` entries after `prev`.
 fn request(prev: u64, count: u64) -> Request {
     let entries = (prev + 1..=prev + count).map(|index| LogEntry::<Tokio> { log_id: id(index), payload: Payload::<Tokio>::Blank });
     let vote = Vote::<Tokio>::new_committed(1, NodeId::from(1));
@@ -84,7 +84,7 @@ impl Bench {
         Bench { follower, peer, _folder: folder }
     }
 
-    /// Sends these and then waits for more, for ever.
+    /// Sends these requests on a stream that never ends.
     fn send(&self, requests: Vec<Request>) -> Pin<Box<dyn Stream<Item = Appended<Tokio>> + Send + '_>> {
         use futures_util::StreamExt;
         let input = Box::pin(futures_util::stream::iter(requests).chain(futures_util::stream::pending()));
@@ -182,7 +182,7 @@ fn lingering_news_of_a_commit_goes_with_the_next_entries_or_alone() {
     Tokio::block_on(async {
         crate::model::simulation::switches(|run| run.rare.insert("lingering-commit"));
         for entries in [vec![request(2, 1)], Vec::new()] {
-            // The fourth pass takes the turn.
+            // The fourth call takes the rare path.
             (0..3).for_each(|_| assert!(!super::takes_rare_turn("lingering-commit", 4)));
             let (bench, count) = (Bench::new(), entries.len());
             let mut replies = bench.send([request(2, 0)].into_iter().chain(entries).collect());
@@ -207,7 +207,7 @@ fn a_new_leader_asks_for_the_committed_entry_and_sends_nothing_that_the_follower
     assert!(poll(&mut replies).is_pending());
     assert_eq!(sent(), [(100, 0)]);
     bench.follower.answer(0, AppendEntriesResponse::Success);
-    // Only what it builds on: more would count as contact, and renew the lease.
+    // Only its previous entry: confirming more would count as contact and renew the lease.
     assert_eq!(matched(poll(&mut replies)), 48);
     assert_eq!((matched(poll(&mut step(88, 14))), sent()), (88, vec![]));
     let mut replies = step(88, 14);
