@@ -170,8 +170,8 @@ fn rust_finds_a_service() {
 }
 
 fn curl_version() -> Option<(u32, u32)> {
-    let said = probe("curl", &["--version"])?;
-    let mut numbers = said.split([' ', '.']).skip(1);
+    let message = probe("curl", &["--version"])?;
+    let mut numbers = message.split([' ', '.']).skip(1);
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 

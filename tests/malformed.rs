@@ -204,7 +204,7 @@ fn rpc_frames_of_any_bytes_are_read_or_refused() {
 fn a_target_that_panics_is_reported_with_its_input() {
     let broken = Target { name: "rpc_frame", run: |input| assert!(input.len() < 17, "too long"), seeds: Vec::new, rounds: 1 };
     let panic = catch_unwind(|| broken.replay()).expect_err("the corpus holds longer inputs");
-    assert!(panic.downcast_ref::<String>().is_some_and(|said| said.contains("rpc_frame panicked on") && said.contains("hex ")));
+    assert!(panic.downcast_ref::<String>().is_some_and(|text| text.contains("rpc_frame panicked on") && text.contains("hex ")));
 }
 
 #[test]

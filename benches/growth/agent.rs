@@ -151,9 +151,9 @@ impl Drop for Agent {
 
 /// Raises the open-file limit to the hard limit, and returns it.
 pub fn raise_open_files() -> u64 {
-    let most = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("anybody may go up to the hard limit");
-    most.unwrap_or(u64::MAX)
+    let max = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: max, maximum: max }).expect("anybody may go up to the hard limit");
+    max.unwrap_or(u64::MAX)
 }
 
 pub fn first_number(text: &str) -> f64 {

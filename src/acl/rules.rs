@@ -17,7 +17,7 @@ pub enum Disposition {
 impl Disposition {
     /// Whether it includes `access`.
     pub fn allows(self, access: Access) -> bool {
-        matches!(self, Disposition::Allow(most) if access <= most)
+        matches!(self, Disposition::Allow(max) if access <= max)
     }
 
     /// The keyword used in rules.

@@ -22,9 +22,9 @@ fn naive(rules: &[Rule], default: DefaultPolicy, asked: Permission, name: &str) 
     let places = [(RuleScope::Exact, name)].into_iter().chain((0..=name.len()).rev().map(|end| (RuleScope::Prefix, &name[..end])));
     for (scope, name) in places {
         let here = rules.iter().filter(|rule| rule.resource == asked.resource && rule.scope == scope && rule.name == name);
-        let said: Vec<&str> = here.map(|rule| rule.disposition.as_str()).collect();
+        let message: Vec<&str> = here.map(|rule| rule.disposition.as_str()).collect();
         for (word, gives) in [("deny", ""), ("write", "read list write"), ("list", "read list"), ("read", "read")] {
-            if said.contains(&word) {
+            if message.contains(&word) {
                 return gives.contains(asked.access.as_str());
             }
         }
@@ -58,11 +58,11 @@ proptest! {
     fn verdicts_and_explanations_agree_with_a_naive_reference(
         rules in vec(a_rule(), 0..40),
         default in a_default(),
-        questions in vec((a_permission(), "[abc]{0,4}"), 20),
+        queries in vec((a_permission(), "[abc]{0,4}"), 20),
     ) {
         let grant = grant(&rules.iter().map(Rule::to_string).collect::<Vec<_>>());
         let rights = Rights::of(grant.clone(), default);
-        for (asked, name) in questions {
+        for (asked, name) in queries {
             let expected = naive(&rules, default, asked, &name);
             assert_eq!(rights.allows(asked, &name), expected, "{asked} on {name:?}");
             let deciding: Vec<Rule> = grant.matches(asked.resource, &name).unwrap().into_iter().take(1).map(|one| one.rule).collect();

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_says_how_it_is_asked_and_what_is_wrong_with_it() {
+    fn a_query_says_how_it_is_asked_and_what_is_wrong_with_it() {
         let ask = |query: &str| question("load", &Params::parse(query), b"?".to_vec());
         let asked = ask("timeout=3s&relay-factor=2&until=90%25&node=w").unwrap();
         assert_eq!((asked.patience, asked.relays, asked.until, asked.scope.node.as_str()), (Some(Duration::from_secs(3)), 2, 90, "w"));
@@ -251,7 +251,7 @@ mod tests {
         answers.hear(name("a"), QuestionReply::Answer(b"2"[..].into()));
         answers.hear(name("d"), QuestionReply::Nothing);
         let text = String::from_utf8(to_vec(Layout::Compact, &AnswersShape::from(&answers))).unwrap();
-        let said = r#"[{"Node":"a","Payload":"Mg=="},{"Node":"b","Payload":"MQ=="}]"#;
-        assert_eq!(text, format!(r#"{{"Members":3,"Acks":["a","b"],"Silent":["c"],"Answers":{said}}}"#));
+        let message = r#"[{"Node":"a","Payload":"Mg=="},{"Node":"b","Payload":"MQ=="}]"#;
+        assert_eq!(text, format!(r#"{{"Members":3,"Acks":["a","b"],"Silent":["c"],"Answers":{message}}}"#));
     }
 }

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn pretty_is_four_blanks_and_a_newline() {
+    fn pretty_is_four_spaces_and_a_newline() {
         assert_eq!(String::from_utf8(to_vec(Layout::Pretty, &["dc1"])).unwrap(), "[\n    \"dc1\"\n]\n");
         assert_eq!(to_vec(Layout::Pretty, &[0; 0]), b"[]\n");
     }

@@ -107,8 +107,8 @@ pub fn put(key: &[u8], params: &Params<'_>) -> Result<Put, ApiError> {
 fn ttl(text: &str) -> Result<Duration, ApiError> {
     let bounds = MIN_TTL..=super::session::MAX_TTL;
     let broken = |why: &str| {
-        let (least, most) = (duration::format(*bounds.start()), duration::format(*bounds.end()));
-        ApiError::bad_request(format!("Invalid ttl {}: {why}must be between {least} and {most}", crate::model::quote(text)))
+        let (least, max) = (duration::format(*bounds.start()), duration::format(*bounds.end()));
+        ApiError::bad_request(format!("Invalid ttl {}: {why}must be between {least} and {max}", crate::model::quote(text)))
     };
     let length = duration::parse(text).map_err(|error| broken(&format!("{error}; ")))?;
     if bounds.contains(&length) { Ok(length) } else { Err(broken("")) }

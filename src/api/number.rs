@@ -14,7 +14,7 @@ mod tests {
     use super::parse_u64;
 
     #[test]
-    fn numbers_have_no_sign_no_blanks_and_64_bits() {
+    fn numbers_have_no_sign_no_spaces_and_64_bits() {
         assert_eq!(parse_u64("18446744073709551615"), Ok(u64::MAX));
         assert_eq!(parse_u64("007"), Ok(7));
         assert_eq!(parse_u64("abc").unwrap_err(), "strconv.ParseUint: parsing \"abc\": invalid syntax");

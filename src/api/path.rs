@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_and_odd_blanks_are_not_printable() {
+    fn control_characters_and_odd_spaces_are_not_printable() {
         assert!(is_printable("größe ✓".as_bytes()) && is_printable(b"a\xff"));
         for path in ["a\n", "a\u{0}", "\u{7f}", "\u{a0}", "\u{200b}", "\u{2028}"] {
             assert!(!is_printable(path.as_bytes()), "{path:?}");

@@ -123,8 +123,8 @@ mod tests {
         assert_eq!(of(r#"{"Command":"id","Args":null,"Script":null,"Wait":3000000000}"#), Ok((JobProgram::Line("id".to_owned()), 1_500)));
         assert_eq!(of(r#"{"Command":"x","Args":["id"],"Wait":1}"#), Ok((JobProgram::Args(vec!["id".to_owned()]), 100)));
         assert_eq!(of(r#"{"Command":"","Script":"aWQ=","Wait":-1}"#), Ok((JobProgram::Script(b"id".to_vec()), 1_000)));
-        for (wrong, told) in [("{}", "none of"), (r#"{"Script":"a!"}"#, "Script is not base64"), ("[", "cannot be read")] {
-            assert!(of(wrong).unwrap_err().contains(told), "{wrong}");
+        for (wrong, reported) in [("{}", "none of"), (r#"{"Script":"a!"}"#, "Script is not base64"), ("[", "cannot be read")] {
+            assert!(of(wrong).unwrap_err().contains(reported), "{wrong}");
         }
     }
 

@@ -130,8 +130,8 @@ fn parse_ttl(text: String) -> Result<Option<SessionTtl>, ApiError> {
 pub fn check_ttl(ttl: Option<&SessionTtl>, least: Duration) -> Result<(), String> {
     match ttl.map(|ttl| ttl.length) {
         Some(length) if !length.is_zero() && !(least..=MAX_TTL).contains(&length) => {
-            let (least, most) = (duration::format(least), duration::format(MAX_TTL));
-            Err(format!("Invalid Session TTL '{}', must be between [{least}={most}]", length.as_nanos()))
+            let (least, max) = (duration::format(least), duration::format(MAX_TTL));
+            Err(format!("Invalid Session TTL '{}', must be between [{least}={max}]", length.as_nanos()))
         }
         Some(_) | None => Ok(()),
     }

@@ -102,9 +102,9 @@ impl ProxySettings {
             let parsed = given(key).map_or(Some(Duration::from_secs(default)), |text| duration::parse(&text).ok());
             parsed.ok_or_else(|| wrong(key, "a duration, such as 30s"))
         };
-        let count = |key, default, most| {
-            let parsed = given(key).map_or(Some(default), |text| text.parse().ok()).filter(|count| (1..=most).contains(count));
-            parsed.ok_or_else(|| wrong(key, &format!("a number from 1 to {most}")))
+        let count = |key, default, max| {
+            let parsed = given(key).map_or(Some(default), |text| text.parse().ok()).filter(|count| (1..=max).contains(count));
+            parsed.ok_or_else(|| wrong(key, &format!("a number from 1 to {max}")))
         };
         let choice = |key, words: &[&str]| {
             let place = given(key).map_or(Some(0), |text| words.iter().position(|word| *word == text));

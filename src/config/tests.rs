@@ -34,7 +34,7 @@ fn flag(name: &str, value: &str) -> (&'static Flag, String) {
 }
 
 #[test]
-fn an_agent_that_only_knows_its_folder_is_a_client_on_the_usual_ports() {
+fn an_agent_that_only_knows_its_directory_is_a_client_on_the_usual_ports() {
     let config = parse("").unwrap();
     assert_eq!(config.node_name.as_str(), "box-1");
     assert_eq!(config.datacenter.as_str(), "dc1");
@@ -51,7 +51,7 @@ fn an_agent_that_only_knows_its_folder_is_a_client_on_the_usual_ports() {
 }
 
 #[test]
-fn dev_is_a_server_of_its_own_on_loopback_without_a_folder() {
+fn dev_is_a_server_of_its_own_on_loopback_without_a_directory() {
     let sources = Sources { profile: DefaultsProfile::Dev, ..Sources::default() };
     let config = load(&sources, &host()).unwrap();
     assert!(config.dev && config.server && config.enable_debug);
@@ -86,7 +86,7 @@ fn the_files_of_the_benchmark_and_of_the_conformance_runner_load() {
 }
 
 #[test]
-fn files_without_a_folder_for_data_lack_what_the_command_line_may_say() {
+fn files_without_a_directory_for_data_lack_what_the_command_line_may_say() {
     let address = |ip: &str| HostAddress {
         interface: ip.to_owned(),
         ip: ip.parse().unwrap(),

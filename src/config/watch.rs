@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn who_answers_questions_is_told_as_serf_tells() {
+    fn who_answers_queries_is_told_as_serf_tells() {
         let found = watches(
             r#"watches = [{ type = "query", name = "load", args = ["uptime"] }, { type = "event", name = "deploy", handler_type = "serf", handler = "x" }]"#,
         );
@@ -344,7 +344,7 @@ mod tests {
 
     #[test]
     fn what_is_no_watch_is_refused_by_its_place() {
-        for (text, said) in [
+        for (text, message) in [
             (r#"{ type = "key", args = ["x"] }"#, "watches[0].type: a watch of type key must have a key"),
             (r#"{ type = "keys", key = "x", args = ["x"] }"#, "watches[0].type: watch type \"keys\" must be key, keyprefix"),
             (r#"{ type = "member-died", args = ["x"] }"#, "member-join, member-leave, member-failed or member-update"),
@@ -358,7 +358,7 @@ mod tests {
             (r#"{ type = "nodes", args = ["x"], bogus = 1 }"#, "invalid config key watches[0].bogus"),
         ] {
             let error = config(&format!("watches = [{text}]")).unwrap_err();
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(message), "{text}: {error}");
         }
     }
 }

@@ -239,8 +239,8 @@ impl ResponseBuilder<'_, '_> {
         if self.answer(ttl, RecordContent::Cname(NameTarget::Whole(name.as_name()))).is_err() {
             return;
         }
-        let most = if self.query.request.edns.is_some() { usize::MAX } else { MAX_FOLLOWED };
-        for record in self.followed.iter().take(most) {
+        let max = if self.query.request.edns.is_some() { usize::MAX } else { MAX_FOLLOWED };
+        for record in self.followed.iter().take(max) {
             let content = match &record.content {
                 Followed::Address(address) => RecordContent::Address(*address),
                 Followed::Alias(name) => RecordContent::Cname(NameTarget::Whole(name.as_name())),

@@ -113,16 +113,16 @@ impl Broadcasts {
         }
     }
 
-    /// Fills `packet` up to `budget` bytes, skipping the member `told`, which the packet already covers. A broadcast is
-    /// retired after `limit` transmissions. If nothing fits an empty packet, the first is sent alone.
-    pub fn fill(&mut self, packet: &mut PacketBuilder, budget: usize, limit: u32, told: Option<u64>) {
+    /// Fills `packet` up to `budget` bytes, skipping the member `reported`, which the packet already covers. A
+    /// broadcast is retired after `limit` transmissions. If nothing fits an empty packet, the first is sent alone.
+    pub fn fill(&mut self, packet: &mut PacketBuilder, budget: usize, limit: u32, reported: Option<u64>) {
         let mut chosen = Vec::new();
         let mut length = packet.len();
         for (rank, broadcast) in self.queue.iter().take(MAX_RUMORS + LOOK_AHEAD) {
             if chosen.len() + packet.rumors() >= MAX_RUMORS || length >= budget {
                 break;
             }
-            if length + broadcast.rumor.len() <= budget && told != Some(broadcast.about) {
+            if length + broadcast.rumor.len() <= budget && reported != Some(broadcast.about) {
                 length += broadcast.rumor.len();
                 chosen.push(*rank);
             }

@@ -94,9 +94,9 @@ impl Gossip {
             packet.push(&encode_rumor(rumor));
         }
         let limit = retransmit_limit(self.setup.tuning.retransmit_mult, self.table.alive_count());
-        let told = first.and_then(Rumor::about).map(name_hash);
+        let reported = first.and_then(Rumor::about).map(name_hash);
         let budget = self.setup.tuning.udp_buffer.saturating_sub(ENCRYPTION_OVERHEAD + CHECKSUM_BYTES);
-        self.broadcasts.fill(&mut packet, budget, limit, told);
+        self.broadcasts.fill(&mut packet, budget, limit, reported);
         // Events use the space that membership updates leave.
         self.event_broadcasts.fill(&mut packet, budget, limit, None);
         if !self.has_broadcasts() {

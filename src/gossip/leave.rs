@@ -73,17 +73,17 @@ impl Gossip {
     }
 
     fn depart_further(&mut self, now: Instant) -> Moved {
-        let told = !self.broadcasts.holds(self.table.own().name_hash);
+        let reported = !self.broadcasts.holds(self.table.own().name_hash);
         let alone = self.table.live().is_empty();
         match self.departure {
-            LeaveProgress::Announcing { until } if told || alone || until <= now => {
+            LeaveProgress::Announcing { until } if reported || alone || until <= now => {
                 self.departure = LeaveProgress::Going { until: now + BROADCAST_TIMEOUT };
                 self.table.change(SlotId::SELF, |n| n, |slot| slot.life = Liveness::Dead);
                 self.event(SlotId::SELF, EventKind::Left, Vec::new());
                 self.announce(now, ClaimKind::Left);
             }
             LeaveProgress::Going { .. } if alone => self.departure = LeaveProgress::Settling { until: now },
-            LeaveProgress::Going { until } if told || until <= now => {
+            LeaveProgress::Going { until } if reported || until <= now => {
                 self.departure = LeaveProgress::Settling { until: now + self.setup.leave_propagation };
             }
             LeaveProgress::Settling { until } if until <= now => {

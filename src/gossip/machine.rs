@@ -99,7 +99,7 @@ pub struct Gossip {
 impl Gossip {
     /// Creates a pool that contains only the local node.
     pub fn new(now: Instant, setup: GossipSetup) -> Gossip {
-        let told = match setup.homecoming {
+        let reported = match setup.homecoming {
             RejoinKind::Back => setup.clocks,
             RejoinKind::New => Clocks::default(),
         };
@@ -125,8 +125,8 @@ impl Gossip {
             event_broadcasts: Broadcasts::of_events(),
             event_clock: Lamport::of(setup.clocks.events),
             query_clock: Lamport::of(setup.clocks.questions),
-            events: RecentEvents::above(told.events),
-            questions: RecentEvents::above(told.questions),
+            events: RecentEvents::above(reported.events),
+            questions: RecentEvents::above(reported.questions),
             order: CausalOrder::default(),
             asked: OwnQueries::default(),
             vivaldi: Vivaldi::new(super::hash::mix(setup.seed)),

@@ -42,7 +42,7 @@ impl Gossip {
             }
             Rumor::Claim(claim) => self.handle_claim(now, claim, from),
             Rumor::Event(event) => self.handle_event(now, event, from),
-            Rumor::Question(question) => self.handle_query(now, question),
+            Rumor::Question(query) => self.handle_query(now, query),
         }
     }
 

@@ -145,7 +145,7 @@ impl Gossip {
 
     /// Whether an event has not been received and would still be accepted.
     pub(super) fn misses(&self, brief: EventMark) -> bool {
-        brief.0 > self.events.floor() && !self.events.of_time(brief.0).any(|(_, heard)| heard.event().brief() == brief)
+        brief.0 > self.events.floor() && !self.events.of_time(brief.0).any(|(_, received)| received.event().brief() == brief)
     }
 
     fn deliver(&mut self, place: EventTime) {

@@ -319,7 +319,7 @@ impl Gossip {
                 self.syncs.advance(id, SyncStage::Waiting);
                 self.syncs.waiting.push_back((id, open));
             }
-            (SyncStage::Asked { newcomer }, SyncFrame::Told(told)) => self.handle_missing_events(now, told, newcomer),
+            (SyncStage::Asked { newcomer }, SyncFrame::Told(reported)) => self.handle_missing_events(now, reported, newcomer),
             (SyncStage::Asked { .. }, SyncFrame::Same) => {
                 self.stats.syncs_same += 1;
                 self.finish(id);

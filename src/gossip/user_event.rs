@@ -163,7 +163,7 @@ impl Gossip {
     }
 
     fn offered(&self, now: Instant) -> impl Iterator<Item = &Arc<UserEvent>> {
-        self.events.iter().filter(move |(_, heard)| now.since(heard.when) <= OFFERED_FOR).map(|(_, heard)| &heard.event)
+        self.events.iter().filter(move |(_, received)| now.since(received.when) <= OFFERED_FOR).map(|(_, received)| &received.event)
     }
 
     /// Handles the event summary that opens a sync: sends what the peer lacks, and starts a sync for what we lack.
@@ -187,13 +187,13 @@ impl Gossip {
     }
 
     /// Handles the response to our summary. A newcomer adopts the Lamport time but skips earlier events.
-    pub(super) fn handle_missing_events(&mut self, now: Instant, told: MissingEvents, newcomer: bool) {
-        self.event_clock.witness(told.clock);
-        self.query_clock.witness(told.questions);
+    pub(super) fn handle_missing_events(&mut self, now: Instant, reported: MissingEvents, newcomer: bool) {
+        self.event_clock.witness(reported.clock);
+        self.query_clock.witness(reported.questions);
         if newcomer {
-            return self.begin_at(now, told.clock);
+            return self.begin_at(now, reported.clock);
         }
-        for event in told.events {
+        for event in reported.events {
             self.handle_event(now, event, None);
         }
     }

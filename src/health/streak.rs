@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_success_in_between_begins_the_count_of_failures_anew() {
+    fn a_success_in_between_begins_the_count_of_failures_again() {
         let thresholds = Thresholds { success_before_passing: 0, failures_before_warning: None, failures_before_critical: 2 };
         let found = [Passing, Critical, Warning, Critical, Critical];
         assert_eq!(reported(&found, thresholds), [Some(Passing), None, Some(Warning), None, Some(Critical)]);

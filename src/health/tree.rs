@@ -129,8 +129,8 @@ mod tests {
         let deep = |depth| (0..depth).fold(leaf(), |tree, _| ProbeTree::All(vec![tree]));
         assert_eq!(examine(&deep(MAX_TREE_DEPTH)), Ok(()));
         assert_eq!(examine(&deep(MAX_TREE_DEPTH + 1)), Err(TreeFault::TooDeep));
-        let mut told = tcp("told");
-        told.probe = Probe::Ttl { ttl: Duration::from_secs(1) };
-        assert_eq!(examine(&ProbeTree::Leaf(Box::new(told))), Err(TreeFault::NotRun("told".to_owned())));
+        let mut reported = tcp("told");
+        reported.probe = Probe::Ttl { ttl: Duration::from_secs(1) };
+        assert_eq!(examine(&ProbeTree::Leaf(Box::new(reported))), Err(TreeFault::NotRun("told".to_owned())));
     }
 }

@@ -183,15 +183,15 @@ mod tests {
 
     #[test]
     fn health_comes_first_then_distance_then_load_for_the_weight() {
-        let (usual, mixed) = (("", ""), [(Passing, 3, 0, false), (Warning, 3, 0, false), (Critical, 9, 0, false)]);
-        assert_eq!(shares(usual, mixed), [9, 3, 0]);
+        let (default, mixed) = (("", ""), [(Passing, 3, 0, false), (Warning, 3, 0, false), (Critical, 9, 0, false)]);
+        assert_eq!(shares(default, mixed), [9, 3, 0]);
         assert_eq!(shares(("only_passing", "true"), mixed), [12, 0, 0]);
         assert_eq!(shares(("near", "_agent"), mixed), [0, 12, 0]);
         assert_eq!(shares(("near", "n2"), mixed), [12, 0, 0]);
         assert_eq!(shares(("listen", "10.0.0.1:1"), mixed), [0, 0, 0], "it never dials itself");
-        assert_eq!(shares(usual, [(Passing, 3, 5, false), (Passing, 1, 2, false)]), [12, 0]);
-        assert_eq!(shares(usual, [(Passing, 1, 0, true), (Warning, 0, 0, false), (Passing, 1, 99, false)]), [0, 0, 12]);
-        assert_eq!(shares(usual, [(Passing, 1, 0, true), (Critical, 1, 0, false)]), [12, 0]);
+        assert_eq!(shares(default, [(Passing, 3, 5, false), (Passing, 1, 2, false)]), [12, 0]);
+        assert_eq!(shares(default, [(Passing, 1, 0, true), (Warning, 0, 0, false), (Passing, 1, 99, false)]), [0, 0, 12]);
+        assert_eq!(shares(default, [(Passing, 1, 0, true), (Critical, 1, 0, false)]), [12, 0]);
     }
 
     #[test]

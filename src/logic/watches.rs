@@ -63,7 +63,7 @@ mod tests {
     use crate::state::{Command, Condition, KvCommand, Stamped, State};
 
     #[test]
-    fn each_target_has_a_question_whose_answer_makes_its_document() {
+    fn each_target_has_a_query_whose_answer_makes_its_document() {
         let mut state = State::default();
         let put = KvCommand::Put { key: Key::from("a"), value: b"x"[..].into(), flags: 0, condition: Condition::Always };
         state.apply(3, &Stamped { at: Timestamp::default(), command: Command::Kv(put) });

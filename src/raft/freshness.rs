@@ -41,7 +41,7 @@ mod tests {
             freshness.note(Instant::from_nanos(now), held, committed);
             freshness.as_of.load(Ordering::Relaxed)
         };
-        let heard = [(1, 0, None), (2, 5, Some(5)), (3, 5, Some(8)), (4, 5, Some(9)), (5, 8, Some(12)), (6, 12, Some(12))];
-        assert_eq!(heard.map(note), [0, 2, 2, 2, 3, 6]);
+        let received = [(1, 0, None), (2, 5, Some(5)), (3, 5, Some(8)), (4, 5, Some(9)), (5, 8, Some(12)), (6, 12, Some(12))];
+        assert_eq!(received.map(note), [0, 2, 2, 2, 3, 6]);
     }
 }

@@ -91,10 +91,10 @@ impl<R: Runtime> Raft<R> {
         self.0.cut_off.subscribe()
     }
 
-    fn silence(&self, heard: &AtomicU64) -> Option<Duration> {
+    fn silence(&self, received: &AtomicU64) -> Option<Duration> {
         let (leadership, now) = (self.leadership(), R::boot_time());
         if !leadership.is_us() {
-            return Some(heard.load(Ordering::Relaxed)).filter(|at| *at > 0).map(|at| now.since(Instant::from_nanos(at)));
+            return Some(received.load(Ordering::Relaxed)).filter(|at| *at > 0).map(|at| now.since(Instant::from_nanos(at)));
         }
         if self.hears_quorum() {
             return Some(Duration::ZERO);

@@ -231,17 +231,17 @@ mod tests {
     fn a_change_is_made_once_the_configuration_tells_it_or_the_server_has_stopped() {
         Tokio::block_on(async {
             for later in [7, 9] {
-                let (tell, heard) = watch::channel(metrics(None));
-                let mut waiting = pin!(told::<Tokio>(heard, 7));
+                let (tell, received) = watch::channel(metrics(None));
+                let mut waiting = pin!(told::<Tokio>(received, 7));
                 assert!(poll!(&mut waiting).is_pending());
                 tell.send(metrics(Some(6)));
                 assert!(poll!(&mut waiting).is_pending(), "the one before");
                 tell.send(metrics(Some(later)));
                 assert!(poll!(&mut waiting).is_ready());
             }
-            let (tell, heard) = watch::channel(metrics(Some(6)));
+            let (tell, received) = watch::channel(metrics(Some(6)));
             drop(tell);
-            told::<Tokio>(heard, 7).await;
+            told::<Tokio>(received, 7).await;
         });
     }
 }

@@ -42,9 +42,9 @@ impl<R: Runtime> Raft<R> {
         &self,
         look: impl FnOnce(&openraft::RaftState<Types<R>>) -> T + Send + 'static,
     ) -> Result<T, Fatal<Types<R>>> {
-        let (tell, told) = tokio::sync::oneshot::channel();
+        let (tell, reported) = tokio::sync::oneshot::channel();
         self.0.core.external_request(move |state| drop(tell.send(look(state)))).await?;
-        told.await.map_err(|_| Fatal::Stopped)
+        reported.await.map_err(|_| Fatal::Stopped)
     }
 
     /// Lifts the vote fence if this server is the only voter. Returns whether it is.

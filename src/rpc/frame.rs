@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn patience_is_rounded_up_and_saturates() {
+    fn timeout_is_rounded_up_and_saturates() {
         assert_eq!(millis(Duration::from_nanos(1)), 1);
         assert_eq!(millis(Duration::from_millis(3)), 3);
         assert_eq!(millis(Duration::MAX), u32::MAX);

@@ -108,14 +108,14 @@ where
 
     /// Serves requests and reports each change of `status`. Returns the reason why the connection ended.
     pub(super) async fn run(&mut self, mut status: watch::Receiver<ServerStatus>) -> String {
-        let mut told = ServerStatus::Serving;
+        let mut reported = ServerStatus::Serving;
         loop {
             tokio::select! {
                 biased;
-                Ok(new) = status.wait_for(|status| *status != told) => told = new,
+                Ok(new) = status.wait_for(|status| *status != reported) => reported = new,
                 why = poll_fn(|cx| self.poll(cx)) => return why,
             }
-            let kind = match told {
+            let kind = match reported {
                 ServerStatus::Serving => FrameKind::Serving,
                 ServerStatus::CutOff => FrameKind::CutOff,
                 ServerStatus::Closing => return self.go_away().await.map_or_else(|e| e.to_string(), |()| "graceful shutdown".to_owned()),

@@ -115,11 +115,11 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
 
     /// Binds a UDP socket; port 0 picks a free one.
     fn udp_bind(addr: SocketAddr) -> impl Future<Output = io::Result<Self::UdpSocket>> + Send;
-    /// Binds up to `most` UDP sockets to one address, with the senders spread over them, so that tasks need not share a
+    /// Binds up to `max` UDP sockets to one address, with the senders spread over them, so that tasks need not share a
     /// socket. It returns at least one. The address must be unused, which holds if the caller listens on its TCP port.
     /// On a wildcard address, a reply from the receiving socket has the address that the request was sent to.
-    fn udp_bind_shared(addr: SocketAddr, most: usize) -> impl Future<Output = io::Result<Vec<Self::UdpSocket>>> + Send {
-        let _ = most;
+    fn udp_bind_shared(addr: SocketAddr, max: usize) -> impl Future<Output = io::Result<Vec<Self::UdpSocket>>> + Send {
+        let _ = max;
         async move { Ok(vec![Self::udp_bind(addr).await?]) }
     }
     /// Listens for TCP connections; port 0 picks a free one.

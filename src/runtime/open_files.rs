@@ -33,9 +33,9 @@ impl OpenFiles {
         descriptor < self.limit - self.kept()
     }
 
-    /// `usual`, capped at one `fraction`th of the reserved descriptors. At least one.
-    pub fn at_most(self, usual: usize, fraction: usize) -> usize {
-        usual.min(self.kept() / fraction).max(1)
+    /// `default`, capped at one `fraction`th of the reserved descriptors. At least one.
+    pub fn at_most(self, default: usize, fraction: usize) -> usize {
+        default.min(self.kept() / fraction).max(1)
     }
 }
 

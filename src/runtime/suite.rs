@@ -108,9 +108,9 @@ pub async fn the_wall_clock_shows_this_century<R: Runtime>(_: Place) {
     let (outer, before, inner) = (R::now(), R::wall(), R::now());
     assert!(before.as_unix_nanos() > 1_577_836_800_000_000_000, "after 2020");
     sleep::<R>(MOMENT).await;
-    let (least, wall, most) = (R::now().since(inner), R::wall().since(before), R::now().since(outer));
+    let (least, wall, max) = (R::now().since(inner), R::wall().since(before), R::now().since(outer));
     let drift = Duration::from_secs(1);
-    assert!(least < wall + drift && wall < most + drift, "{wall:?} is not within {least:?} and {most:?}");
+    assert!(least < wall + drift && wall < max + drift, "{wall:?} is not within {least:?} and {max:?}");
 }
 
 pub async fn a_timeout_ends_what_takes_too_long_and_nothing_else<R: Runtime>(_: Place) {

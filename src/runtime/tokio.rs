@@ -151,8 +151,8 @@ impl Runtime for Tokio {
         tokio::net::UdpSocket::bind(addr).await
     }
 
-    async fn udp_bind_shared(addr: SocketAddr, most: usize) -> io::Result<Vec<tokio::net::UdpSocket>> {
-        udp::bind_shared(addr, most)
+    async fn udp_bind_shared(addr: SocketAddr, max: usize) -> io::Result<Vec<tokio::net::UdpSocket>> {
+        udp::bind_shared(addr, max)
     }
 
     async fn tcp_listen(addr: SocketAddr) -> io::Result<tokio::net::TcpListener> {
@@ -385,7 +385,7 @@ mod tests {
     use crate::runtime::{Disk, Runtime};
 
     #[test]
-    fn a_folder_is_unlocked_although_a_child_still_has_its_descriptor() {
+    fn a_directory_is_unlocked_although_a_child_still_has_its_descriptor() {
         let directory = std::env::temp_dir().join(format!("muster-folder-lock-{}", std::process::id()));
         let holder = Tokio::disk(&directory).unwrap();
         holder.lock().unwrap();

@@ -51,8 +51,8 @@ impl Coordinates {
 }
 
 /// Stores reported coordinates of existing nodes. Unchanged ones change no index.
-pub(super) fn set(state: &mut State, index: Index, said: &[Located], touched: &mut Touched) {
-    for one in said {
+pub(super) fn set(state: &mut State, index: Index, text: &[Located], touched: &mut Touched) {
+    for one in text {
         let Some(node) = state.nodes.get(one.node.as_str()) else { continue };
         let row = Located { node: node.spec.name.clone(), coordinate: one.coordinate };
         let folded = fold(row.node.as_str());

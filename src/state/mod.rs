@@ -132,8 +132,8 @@ impl State {
             Command::Session(command) => sessions::apply(self, at, command, &mut touched),
             Command::Expire(expired) => self.expire(at, expired, &mut touched),
             Command::Txn(ops) => txn::apply(self, at, ops, &mut touched),
-            Command::Locate(said) => {
-                coordinates::set(self, index, said, &mut touched);
+            Command::Locate(text) => {
+                coordinates::set(self, index, text, &mut touched);
                 Reply::Done
             }
             Command::Restore(command) => self.restore(log, stamped.at, command, &mut touched),

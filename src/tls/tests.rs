@@ -78,7 +78,7 @@ fn call(caller: &TlsSettings, server: &TlsSettings) -> Result<(PeerAdmission, bo
 }
 
 #[test]
-fn agents_with_certificates_of_one_authority_meet_in_tls() {
+fn agents_with_certificates_of_one_ca_meet_in_tls() {
     assert_eq!(call(&strict("server"), &strict("server")), Ok((PeerAdmission::Everybody, true)));
     let newest = |mut settings: TlsSettings| {
         settings.rpc.min_version = TlsVersion::Tls13;
@@ -129,7 +129,7 @@ fn a_new_setup_holds_for_the_next_connection() {
 fn a_file_that_cannot_be_used_is_named_with_its_rule_and_without_its_content() {
     let mut by_name = settings(files("ca", Some(("client", "client"))));
     (by_name.verify_server_hostname, by_name.verify_outgoing) = (true, true);
-    for (settings, told) in [
+    for (settings, reported) in [
         (settings(files("none", None)), "Error loading from none: open none: no such file or directory"),
         (settings(files("no certificate", None)), "Error loading from no certificate: there is no PEM certificate"),
         (settings(files("", Some(("server", "none")))), "Failed to load cert/key pair: none: open none: no such file"),
@@ -139,8 +139,8 @@ fn a_file_that_cannot_be_used_is_named_with_its_rule_and_without_its_content() {
         (settings(files("", Some(("damaged", "server")))), "damaged: malformed certificate"),
         (by_name, "client: the certificate is not for server.dc1.consul, which verify_server_hostname asks of servers"),
     ] {
-        let refusal = TlsSetup::load::<Tokio>(&settings, true, &read).expect_err(told).to_string();
-        assert!(refusal.contains(told) && !refusal.contains("secret"), "{refusal}");
+        let refusal = TlsSetup::load::<Tokio>(&settings, true, &read).expect_err(reported).to_string();
+        assert!(refusal.contains(reported) && !refusal.contains("secret"), "{refusal}");
     }
 }
 

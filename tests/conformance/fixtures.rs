@@ -174,17 +174,17 @@ fn serve_names(socket: &UdpSocket, scene: &Mutex<Scene>) {
     }
 }
 
-fn recursor_reply(question: &[u8], scene: &Mutex<Scene>) -> Option<Vec<u8>> {
-    let (name, end) = dns::first_question(question).ok()?;
+fn recursor_reply(query: &[u8], scene: &Mutex<Scene>) -> Option<Vec<u8>> {
+    let (name, end) = dns::first_question(query).ok()?;
     let known = lock(scene).names.get(&name.to_lowercase()).cloned();
     let address = known.as_ref().and_then(|record| record.get("a")?.as_str()?.parse::<Ipv4Addr>().ok());
     let ttl = known.as_ref().and_then(|record| record.get("ttl")?.as_u64()).unwrap_or(60) as u32;
-    let mut reply = question[..2].to_vec();
+    let mut reply = query[..2].to_vec();
     let (flags, answers) = if address.is_some() { (0x8180u16, 1u16) } else { (0x8183, 0) };
     for word in [flags, 1, answers, 0, 0] {
         reply.extend(word.to_be_bytes());
     }
-    reply.extend_from_slice(&question[12..end]);
+    reply.extend_from_slice(&query[12..end]);
     if let Some(address) = address {
         reply.extend([0xC0, 0x0C, 0, 1, 0, 1]);
         reply.extend(ttl.to_be_bytes());

@@ -126,11 +126,11 @@ impl<'a> Player<'a> {
                     Err(e) => Err(Failure::new(format!("{what}: {e}"))),
                 }
             }
-            Action::Dns(question) => {
-                let word = |key: &str| question.get(key).and_then(Value::as_str);
+            Action::Dns(query) => {
+                let word = |key: &str| query.get(key).and_then(Value::as_str);
                 let what = format!("DNS {} {}", word("type").unwrap_or("A"), word("name").unwrap_or_default());
                 let silence = self.patience.request(Duration::from_secs(3)) / if self.patience == Patience::Short { 5 } else { 1 };
-                dns::ask(&self.variables.text_of("dns"), question, silence).map(|reply| Outcome::Dns(what, reply))
+                dns::ask(&self.variables.text_of("dns"), query, silence).map(|reply| Outcome::Dns(what, reply))
             }
             Action::Requests(path) => Ok(Outcome::Requests(format!("requests seen at {path}"), json!(self.fixtures.seen(path)))),
             other => unreachable!("{other:?} is not tried again"),

@@ -38,8 +38,8 @@ impl Pool {
         let played = Player::new(case, &mut agent, &self.fixtures, patience).play();
         let ended = if played.is_ok() { agent.ended() } else { agent.ended_meanwhile() };
         if let Some(status) = ended {
-            let said = played.err().map(|f| f.0).unwrap_or_default();
-            return Err(Failure::new(format!("{said}\n    the agent ended ({status}):\n{}", agent.tail())));
+            let text = played.err().map(|f| f.0).unwrap_or_default();
+            return Err(Failure::new(format!("{text}\n    the agent ended ({status}):\n{}", agent.tail())));
         }
         if let Some(key) = shared {
             self.shelves().entry(key).or_default().idle.push(agent);

@@ -96,8 +96,8 @@ impl Action {
             Ok(Action::ConfigFile { name, content: step.get("content").cloned().unwrap_or_default() })
         } else if let Some(how) = text("restart") {
             Ok(Action::Restart(if how == "kill" { Signal::KILL } else { Signal::INT }))
-        } else if let Some(question) = object("dns") {
-            Ok(Action::Dns(question))
+        } else if let Some(query) = object("dns") {
+            Ok(Action::Dns(query))
         } else if let Some(id) = text("join") {
             Ok(Action::Join { id, within: patience.within(millis(step, "within_ms", 5000)) })
         } else if let Some(id) = text("pending") {

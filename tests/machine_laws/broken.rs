@@ -7,8 +7,8 @@ use std::panic::catch_unwind;
 /// Asserts that the fault is detected as a violation of `law`.
 fn is_caught(fault: Fault, law: &str) {
     let panic = catch_unwind(|| obeys(&Broken(fault))).expect_err("the laws let the fault pass");
-    let said = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
-    assert!(said.contains(law), "expected {law:?} to be named: {said}");
+    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+    assert!(text.contains(law), "expected {law:?} to be named: {text}");
 }
 
 #[test]

@@ -110,11 +110,11 @@ fn tls_is_turned_on_in_a_running_cluster_without_a_failed_request() {
     });
 
     let open = site.agent(5, &[&join]).started();
-    let told = || {
+    let reported = || {
         open.get("/v1/kv/a")
             .is_some_and(|answer| text(&answer.body).contains("failed to get conn: Non-TLS connection attempted with VerifyIncoming set"))
     };
-    eventually("who has no certificate is told so", LONG, told, || open.said() + &agents[0].said());
+    eventually("who has no certificate is told so", LONG, reported, || open.said() + &agents[0].said());
     agents[2].kill();
     agents[2].start();
     eventually("a server is back in TLS", LONG, || agents[2].put("a", "back"), || agents[2].said());
@@ -141,8 +141,8 @@ fn clients_are_served_over_https_and_show_certificates_where_they_have_to() {
         assert_eq!(read(Some(kind)), "secured", "{kind}");
     }
     let plain = Request::get("/v1/kv/a", LONG);
-    let told = http::call(&format!("{}:8501", agent.address), &plain).expect("an answer");
-    assert_eq!((told.status, text(&told.body)), (400, "Client sent an HTTP request to an HTTPS server.\n".to_owned()));
+    let reported = http::call(&format!("{}:8501", agent.address), &plain).expect("an answer");
+    assert_eq!((reported.status, text(&reported.body)), (400, "Client sent an HTTP request to an HTTPS server.\n".to_owned()));
 
     let command = |variables: &[(&str, String)]| {
         let mut command = muster();

@@ -123,7 +123,7 @@ fn a_client_agent_has_left_when_its_container_stops_and_that_is_soon() {
 }
 
 #[test]
-fn a_folder_of_the_host_is_used_and_what_else_is_in_it_left_alone() {
+fn a_directory_of_the_host_is_used_and_what_else_is_in_it_left_alone() {
     let Some(engines) = engines("folder", 1) else { return };
     let host = &engines.hosts[0];
     let (folder, logs) = (host.folder.join("kept"), || text(&host.type_in("docker logs one 2>&1").stdout));

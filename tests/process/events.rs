@@ -6,14 +6,14 @@ use std::fs;
 #[test]
 fn a_killed_agents_handlers_run_once_for_each_event_and_in_order() {
     let site = Site::new("events");
-    let (heard, config) = (site.folder.join("heard"), site.folder.join("watch.hcl"));
-    let handler = format!("echo \\\"$SERF_USER_LTIME $SERF_USER_EVENT $(cat)\\\" >> '{}'", heard.display());
+    let (received, config) = (site.folder.join("heard"), site.folder.join("watch.hcl"));
+    let handler = format!("echo \\\"$SERF_USER_LTIME $SERF_USER_EVENT $(cat)\\\" >> '{}'", received.display());
     let watch = format!("watches = [{{ type = \"event\", handler_type = \"serf\", args = [\"sh\", \"-c\", \"{handler}\"] }}]");
     fs::write(&config, format!("{watch}\n")).expect("written");
     let server = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
     let join = format!("-retry-join={}", site.address(1));
     let mut client = site.agent(2, &[join.as_str(), &format!("-config-file={}", config.display())]).started();
-    let lines = || fs::read_to_string(&heard).unwrap_or_default();
+    let lines = || fs::read_to_string(&received).unwrap_or_default();
     let fire = |numbers: std::ops::RangeInclusive<u32>| {
         for number in numbers {
             let fired = server.command(&["event", "-name=deploy"], &[&format!("v{number}")]);

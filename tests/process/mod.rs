@@ -131,9 +131,9 @@ impl Agent {
         let log = File::options().create(true).append(true).open(&self.log).expect("a log");
         let mut command = match self.open_files {
             None => Command::new(&self.program),
-            Some(most) => {
+            Some(max) => {
                 let mut shell = Command::new("sh");
-                shell.args(["-c", &format!("ulimit {most}; exec \"$0\" \"$@\"")]).arg(&self.program);
+                shell.args(["-c", &format!("ulimit {max}; exec \"$0\" \"$@\"")]).arg(&self.program);
                 shell
             }
         };

@@ -84,7 +84,7 @@ fn a_client_for_whom_there_is_no_file_is_told_and_costs_nothing() {
     let site = Site::new("files-told");
     let agent = server(&site, "-n 256");
     let _clients = take_all(&agent, 8500);
-    let told = || {
+    let reported = || {
         let mut late = TcpStream::connect(&agent.http).expect("a connection");
         late.set_read_timeout(Some(Duration::from_secs(5))).expect("a socket of ours");
         let mut answer = String::new();
@@ -92,7 +92,7 @@ fn a_client_for_whom_there_is_no_file_is_told_and_costs_nothing() {
         let _ = late.read_to_string(&mut answer);
         answer.starts_with("HTTP/1.1 503 Service Unavailable\r\n")
     };
-    eventually("it says why", LONG, told, || agent.said());
+    eventually("it says why", LONG, reported, || agent.said());
     let ticks = || {
         let id = agent.process.as_ref().expect("a started agent").id();
         let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).expect("it runs");

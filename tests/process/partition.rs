@@ -114,14 +114,14 @@ fn cut_off(test: &str, lock_delay: Duration) {
     pair.hosts[0].cut();
     let cut = Instant::now();
     eventually("the first is told", TTL + LONG, || pair.lines("first told") > 0, || pair.said());
-    let told = cut.elapsed();
+    let reported = cut.elapsed();
     // Signalled by the holder or by its guard, whichever is first, and perhaps by both.
-    assert!(told < TTL + SLACK, "{told:?}{}", pair.said());
+    assert!(reported < TTL + SLACK, "{reported:?}{}", pair.said());
     // The session expires within twice its TTL, followed by the lock-delay.
     let latest = TTL * 2 + lock_delay + SLACK * 2;
     pair.works("second", latest + LONG);
     let moved = cut.elapsed();
-    println!("cut off with a lock-delay of {lock_delay:?}: told after {told:?}, another's after {moved:?}");
+    println!("cut off with a lock-delay of {lock_delay:?}: told after {reported:?}, another's after {moved:?}");
     assert!(moved > TTL && moved < latest, "{moved:?}{}", pair.said());
     let journal = pair.journal();
     let turn = journal.iter().position(|line| line == "second works").expect("he works");

@@ -126,9 +126,9 @@ impl Database {
     }
 
     /// PostgreSQL's result; `None` if it does not respond.
-    fn ask(&self, question: &str) -> Option<String> {
+    fn ask(&self, query: &str) -> Option<String> {
         let mut command = Command::new(self.bin.join("psql"));
-        command.args(["-h", &self.address, "-U", "postgres", "-At", "-c", question]).env("PGCONNECT_TIMEOUT", "2");
+        command.args(["-h", &self.address, "-U", "postgres", "-At", "-c", query]).env("PGCONNECT_TIMEOUT", "2");
         let output = command.stdin(Stdio::null()).output().expect("it runs");
         output.status.success().then(|| text(&output.stdout).trim().to_owned())
     }
@@ -227,11 +227,10 @@ impl Pair {
     /// Whether the standby replicates from this primary, and its Patroni would promote it.
     fn follows(&self, primary: usize) -> bool {
         let other = &self.watched[1 - primary];
-        let question =
-            format!("select count(*) from pg_stat_replication where state = 'streaming' and application_name = '{}'", other.name);
+        let query = format!("select count(*) from pg_stat_replication where state = 'streaming' and application_name = '{}'", other.name);
         let ready = Request::get("/replica", Duration::from_secs(2));
         other.ask("select pg_is_in_recovery()").as_deref() == Some("t")
-            && self.watched[primary].ask(&question).as_deref() == Some("1")
+            && self.watched[primary].ask(&query).as_deref() == Some("1")
             && http::call(&format!("{}:8008", other.address), &ready).is_ok_and(|answer| answer.status == 200)
     }
 

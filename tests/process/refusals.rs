@@ -39,7 +39,7 @@ fn protection_that_cannot_be_had_refuses_the_start_by_name() {
 }
 
 #[test]
-fn a_port_or_folder_in_use_is_named() {
+fn a_port_or_directory_in_use_is_named() {
     let site = Site::new("in-use");
     let running = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
     eventually("it takes writes", LONG, || running.put("a", "1"), || running.said());
@@ -49,13 +49,13 @@ fn a_port_or_folder_in_use_is_named() {
     let mut same_port = site.agent(1, &["-server"]);
     same_port.flags.push(format!("-data-dir={}", site.folder.join("other").display()));
     assert_says(&refusal(&same_port), &[":8300", "-server-port"]);
-    for (flags, told) in
+    for (flags, reported) in
         [(&["-bind", "9", "-client", "1"], [":8500", "-http-port"]), (&["-bind", "1", "-client", "9"], [":8301", "-serf-lan-port"])]
     {
         let mut other = site.agent(9, &[]);
         other.flags.extend([format!("{}={}", flags[0], site.address(flags[1].parse().unwrap()))]);
         other.flags.extend([format!("{}={}", flags[2], site.address(flags[3].parse().unwrap()))]);
-        assert_says(&refusal(&other), &told);
+        assert_says(&refusal(&other), &reported);
     }
     assert_eq!(running.value("a").as_deref(), Some("1"));
 }

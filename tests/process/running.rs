@@ -30,11 +30,11 @@ fn a_service_is_healthy_while_it_runs_and_gone_when_it_has_ended() {
         return;
     }
     let (agent, site) = serving("run");
-    let told = site.folder.join("told");
+    let reported = site.folder.join("told");
     let line = format!(
         "trap 'curl -s http://{}/v1/agent/services > {}; exit 7' TERM; while true; do sleep 0.02; done",
         agent.http,
-        told.display()
+        reported.display()
     );
     let child = run(&agent, &["-service=web", "-port=80", "-tag=a", "-check-ttl=6s"], &line);
     eventually("it is healthy", LONG, || agent.healthy("web") == Some(1), || agent.said());
@@ -45,7 +45,7 @@ fn a_service_is_healthy_while_it_runs_and_gone_when_it_has_ended() {
     let output = child.wait_with_output().expect("our own child");
     assert_eq!(output.status.code(), Some(7), "{}", text(&output.stderr));
     eventually("it is gone", LONG, || agent.healthy("web") == Some(0), || agent.said());
-    let services = std::fs::read_to_string(&told).expect("the command was told to end");
+    let services = std::fs::read_to_string(&reported).expect("the command was told to end");
     assert_eq!(services.trim(), "{}", "it is out of the catalog before it is told to end");
 }
 
@@ -96,13 +96,14 @@ fn a_service_that_the_agent_refuses_is_not_started() {
 #[test]
 fn a_service_does_not_outlive_a_killed_run() {
     let (agent, site) = serving("orphaned");
-    let (works, told) = (site.folder.join("works"), site.folder.join("told"));
-    let line = format!("trap 'echo told > {}; exit' TERM; echo $$ > {}; while true; do sleep 0.02; done", told.display(), works.display());
+    let (works, reported) = (site.folder.join("works"), site.folder.join("told"));
+    let line =
+        format!("trap 'echo told > {}; exit' TERM; echo $$ > {}; while true; do sleep 0.02; done", reported.display(), works.display());
     let mut child = run(&agent, &["-service=web"], &line);
     eventually("it works", LONG, || std::fs::read_to_string(&works).is_ok_and(|pid| pid.ends_with('\n')), || agent.said());
     child.kill().expect("our own child");
     child.wait().expect("our own child");
-    let took = eventually("the service is told", LONG, || super::is_file(&told), || agent.said());
+    let took = eventually("the service is told", LONG, || super::is_file(&reported), || agent.said());
     println!("a service was told {took:?} after its run was killed");
     let pid = std::fs::read_to_string(&works).expect("it wrote it");
     let runs = || std::path::Path::new("/proc").join(pid.trim()).join("exe").exists();

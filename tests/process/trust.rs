@@ -164,12 +164,12 @@ fn a_certificate_outside_its_dates_stops_no_start_and_replaces_no_other() {
     let invalid = || text(&server.get("/v1/agent/metrics").expect("an answer").body).contains("tls.cert.invalid\",\"Value\":1");
     assert!(invalid() && server.said().lines().any(|line| line.contains("ERROR") && line.contains("has expired")), "{}", server.said());
     assert!(
-        matches!(reload(&server), (true, told) if told.starts_with("Warning: ") && told.contains("old.pem: the certificate has expired"))
+        matches!(reload(&server), (true, reported) if reported.starts_with("Warning: ") && reported.contains("old.pem: the certificate has expired"))
     );
     pki.configure(1, "ca", "own", "");
     assert_eq!((reload(&server), invalid()), ((true, String::new()), false));
     pki.configure(1, "ca", "old", "");
-    assert!(matches!(reload(&server), (false, told) if told.contains("has expired")) && !invalid());
+    assert!(matches!(reload(&server), (false, reported) if reported.contains("has expired")) && !invalid());
     let files = TlsFiles { ca_path: None, ..pki.files("old") };
     assert!(Tokio::block_on(https_client::<Tokio>(&files, muster::tls::ServerTrust::Verified, &read_certificates)).is_err());
 }
@@ -189,11 +189,11 @@ fn a_reload_that_would_cut_the_agent_off_is_refused() {
         ("ca", "own", "", "would cut this agent off: server n1"),
     ] {
         pki.configure(2, ca, own, more);
-        let (is_taken, told) = reload(&client);
-        assert!(!is_taken && told.contains(why), "{ca} {own}: {told}");
+        let (is_taken, reported) = reload(&client);
+        assert!(!is_taken && reported.contains(why), "{ca} {own}: {reported}");
     }
     pki.configure(1, "both", "new", VERIFY);
-    assert!(matches!(reload(&server), (false, told) if told.contains("agents with the CAs in use would refuse")));
+    assert!(matches!(reload(&server), (false, reported) if reported.contains("agents with the CAs in use would refuse")));
     for (ca, own) in [("both", "own"), ("both", "new"), ("next", "new")] {
         for (host, agent) in [(1, &server), (2, &client)] {
             pki.configure(host, ca, own, VERIFY);

@@ -71,20 +71,20 @@ async fn numbers_through(nodes: &Nodes, n: u32) -> Vec<u32> {
     mouth.await.unwrap();
     KernelWait::after(secs(1)).await;
     ear.abort();
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     while let Ok(i) = rx.try_recv() {
-        heard.push(i);
+        received.push(i);
     }
-    heard
+    received
 }
 
 #[test]
 fn datagrams_are_doubled() {
     on_two(|nodes| async move {
         change(|c| c.duplication = 500_000);
-        let heard = numbers_through(&nodes, 200).await;
-        let distinct: std::collections::BTreeSet<&u32> = heard.iter().collect();
-        assert!(distinct.len() == 200 && heard.len() > 250, "{} {}", distinct.len(), heard.len());
+        let received = numbers_through(&nodes, 200).await;
+        let distinct: std::collections::BTreeSet<&u32> = received.iter().collect();
+        assert!(distinct.len() == 200 && received.len() > 250, "{} {}", distinct.len(), received.len());
     });
 }
 
@@ -92,10 +92,10 @@ fn datagrams_are_doubled() {
 fn datagrams_are_overtaken_and_none_is_lost_by_it() {
     on_two(|nodes| async move {
         change(|c| c.reordering = 200_000);
-        let mut heard = numbers_through(&nodes, 200).await;
-        assert!(!heard.is_sorted());
-        heard.sort_unstable();
-        assert!(heard.into_iter().eq(0..200));
+        let mut received = numbers_through(&nodes, 200).await;
+        assert!(!received.is_sorted());
+        received.sort_unstable();
+        assert!(received.into_iter().eq(0..200));
     });
 }
 
@@ -103,8 +103,8 @@ fn datagrams_are_overtaken_and_none_is_lost_by_it() {
 fn datagrams_are_lost_and_a_one_way_cut_loses_all_of_that_way() {
     on_two(|nodes| async move {
         change(|c| c.loss = 300_000);
-        let heard = numbers_through(&nodes, 200).await.len();
-        assert!((100..180).contains(&heard), "{heard}");
+        let received = numbers_through(&nodes, 200).await.len();
+        assert!((100..180).contains(&received), "{received}");
     });
     on_two(|nodes| async move {
         world::with(|w| w.network.cut(B, A));

@@ -68,7 +68,7 @@ impl ServerObserver {
             for session in before.sessions.keys().filter(|session| !rows.sessions.contains_key(session)) {
                 let text = format!("session {session} ends at index {index}");
                 // Every server applies it, so journal it once.
-                world::with(|w| w.journal.iter().all(|told| told.text != text).then(|| w.note(Topic::Cluster, text)));
+                world::with(|w| w.journal.iter().all(|reported| reported.text != text).then(|| w.note(Topic::Cluster, text)));
             }
         }
         *before = rows;

@@ -62,9 +62,9 @@ fn unreal(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
 fn older_than_told(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
     let age = read.headers.last_contact_ms?.saturating_mul(1_000_000).saturating_add(SLACK);
     // The age refers to some moment during the request. Its start is the conservative choice.
-    let told = read.operation.invoked.checked_sub(age)?;
+    let reported = read.operation.invoked.checked_sub(age)?;
     let missed = reference.changed_after(&read.operation.key, read.headers.index)?;
-    (reference.first_applied(missed)? < told).then(|| {
+    (reference.first_applied(missed)? < reported).then(|| {
         let message = format!(
             "a stale read of {} at {} says that it is {} ms old, but misses index {missed}",
             read.operation.key,

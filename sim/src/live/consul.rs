@@ -118,10 +118,10 @@ async fn transaction(connection: &mut LiveConnection, clauses: &[Clause]) -> Res
     if !took && !is_check_failed {
         return Err(RequestError::failed(in_short(&answer)));
     }
-    let told = |clause: &Clause| {
+    let reported = |clause: &Clause| {
         let Verb::Read(_) = clause.verb else { return Ok(clause.clone()) };
         let row = results["Results"].as_array().into_iter().flatten().map(|result| &result["KV"]).find(|row| row["Key"] == *clause.key);
         Ok(Clause { key: clause.key.clone(), verb: Verb::Read(row.map(entry).transpose()?) })
     };
-    Ok((Action::Transaction(clauses.iter().map(told).collect::<Result<_, RequestError>>()?), LiveResponse::Took(took)))
+    Ok((Action::Transaction(clauses.iter().map(reported).collect::<Result<_, RequestError>>()?), LiveResponse::Took(took)))
 }

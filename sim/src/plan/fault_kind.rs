@@ -202,8 +202,8 @@ impl FaultGenerator<'_> {
         self.rng.within(range) as u32
     }
 
-    fn signed(&mut self, most: u64) -> i64 {
-        self.rng.below(2 * most) as i64 - most as i64
+    fn signed(&mut self, max: u64) -> i64 {
+        self.rng.below(2 * max) as i64 - max as i64
     }
 
     fn of_network(&mut self, kind: FaultKind) -> Choices {

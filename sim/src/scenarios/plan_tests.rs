@@ -104,8 +104,8 @@ fn a_mistake_is_reported_with_its_line_and_its_rule() {
         ("put w/0", "put x", 9, "right below \"w/\""),
     ];
     for (right, wrong, line, rule) in cases {
-        let told = Plan::parse(&SMALL.replace(right, wrong), lookup).unwrap_err();
-        assert!(told.0 == line && told.1.contains(rule), "{wrong}: {told:?}");
+        let reported = Plan::parse(&SMALL.replace(right, wrong), lookup).unwrap_err();
+        assert!(reported.0 == line && reported.1.contains(rule), "{wrong}: {reported:?}");
     }
     assert_eq!(Plan::parse(&SMALL.replace('\n', "\r\n"), lookup), Plan::parse(SMALL, lookup));
 }

@@ -101,10 +101,10 @@ fn shorten(line: &str) -> String {
     if line.chars().count() <= WIDTH { line } else { line.chars().take(WIDTH - 3).chain("...".chars()).collect() }
 }
 
-fn wrap(text: &str, most: usize) -> Vec<String> {
+fn wrap(text: &str, max: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
-        let is_last = lines.len() == most;
+        let is_last = lines.len() == max;
         match lines.last_mut() {
             Some(line) if is_last || line.len() + word.len() < WIDTH => *line += &format!(" {word}"),
             Some(_) => lines.push(format!("  {word}")),

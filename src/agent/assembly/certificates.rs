@@ -137,13 +137,13 @@ pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let told = |error: io::Error| io::Error::new(error.kind(), format!("open {}: {}", path.display(), crate::runtime::os_text(&error)));
-    let length = std::fs::metadata(path).map_err(told)?.len();
+    let reported = |error: io::Error| io::Error::new(error.kind(), format!("open {}: {}", path.display(), crate::runtime::os_text(&error)));
+    let length = std::fs::metadata(path).map_err(reported)?.len();
     if length > MAX_FILE_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
             format!("it has {length} bytes, and a file of certificates {MAX_FILE_BYTES} at most"),
         ));
     }
-    std::fs::read(path).map_err(told)
+    std::fs::read(path).map_err(reported)
 }

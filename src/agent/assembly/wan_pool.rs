@@ -189,8 +189,8 @@ impl<R: Runtime> Agent<R> {
     async fn receive_wan_events(&self, wan: &GossipPool<R>, mut heard: mpsc::Receiver<PublicPool>) {
         while let Some(next) = heard.recv().await {
             match next {
-                PublicPool::Question(question) if question.name == keyring::QUESTION => keyring::answer(wan, question).await,
-                PublicPool::Question(question) => wan.say(question, QuestionReply::Nothing).await,
+                PublicPool::Question(query) if query.name == keyring::QUESTION => keyring::answer(wan, query).await,
+                PublicPool::Question(query) => wan.say(query, QuestionReply::Nothing).await,
                 PublicPool::Event(event) if event.name == FORGET => {
                     self.0.wan_memory.known().forget(&String::from_utf8_lossy(&event.payload));
                     self.learn_wan(wan).await;
@@ -278,10 +278,10 @@ fn wan_address(member: &Member) -> Option<SocketAddr> {
 
 fn with_hint(JoinRefused(why): JoinRefused) -> JoinRefused {
     let hint = match why.to_lowercase() {
-        said if said.contains("connection refused") => {
+        text if text.contains("connection refused") => {
             "nothing listens there: the server is down, or it is a client agent, which has no WAN port"
         }
-        said if said.contains("a frame of") || said.contains("closed by the other side") => {
+        text if text.contains("a frame of") || text.contains("closed by the other side") => {
             "that may be no WAN port: give the server's ports.serf_wan (default: 8302)"
         }
         _ => "",

@@ -78,8 +78,8 @@ mod tests {
     #[test]
     fn an_engine_that_refuses_or_is_not_there_is_critical() {
         let (verdict, _) = against("refusal", &[&answer("404 Not Found", r#"{"message":"No such container: web/1"}"#)]);
-        let said = "docker: create exec: 404 Not Found: No such container: web/1";
-        assert_eq!((verdict.status, verdict.output.as_str()), (CheckStatus::Critical, said));
+        let text = "docker: create exec: 404 Not Found: No such container: web/1";
+        assert_eq!((verdict.status, verdict.output.as_str()), (CheckStatus::Critical, text));
         let (verdict, _) = against("nonsense", &[&answer("201 Created", "hello")]);
         assert_eq!(verdict.output, "docker: create exec: the engine's answer cannot be read");
         let probe = Probe::Docker { container: "web".into(), shell: String::new(), args: vec!["true".into()] };

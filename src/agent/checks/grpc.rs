@@ -138,8 +138,8 @@ async fn read(answer: &mut RecvStream) -> Result<Vec<u8>, GrpcError> {
 fn ended_well(headers: &HeaderMap) -> Result<(), GrpcError> {
     let Some(code) = headers.get("grpc-status") else { return Ok(()) };
     let code = code.to_str().ok().and_then(|code| code.parse().ok()).unwrap_or(2);
-    let said = headers.get("grpc-message").map(|said| percent_decode(said.as_bytes()).decode_utf8_lossy().into_owned());
-    if code == 0 { Ok(()) } else { Err(GrpcError::Status(code, said.unwrap_or_default())) }
+    let text = headers.get("grpc-message").map(|text| percent_decode(text.as_bytes()).decode_utf8_lossy().into_owned());
+    if code == 0 { Ok(()) } else { Err(GrpcError::Status(code, text.unwrap_or_default())) }
 }
 
 /// The `status` of a `HealthCheckResponse`. Other fields are skipped, and an empty message is `UNKNOWN`.
@@ -259,9 +259,9 @@ mod tests {
         assert_eq!((verdict.status, verdict.output.as_str()), (CheckStatus::Critical, "gRPC application didn't report service healthy"));
         assert_eq!(asked("/other", 1).output, "rpc error: code = NotFound desc = unknown service");
         let refused = on_tokio(&Probe::Grpc { target: "127.0.0.1:1".into(), tls: None }, seconds(5), 4096);
-        let said = "rpc error: code = Unavailable desc = connection error: \
+        let text = "rpc error: code = Unavailable desc = connection error: \
                     desc = \"transport: Error while dialing dial tcp 127.0.0.1:1: connect: connection refused\"";
-        assert_eq!((refused.status, refused.output.as_str()), (CheckStatus::Critical, said));
+        assert_eq!((refused.status, refused.output.as_str()), (CheckStatus::Critical, text));
         let target = |at: std::net::SocketAddr| Probe::Grpc { target: at.to_string(), tls: None };
         let silent = found(
             |stream| async move {

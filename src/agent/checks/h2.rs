@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_ping_passes_in_the_clear_and_in_tls() {
+    fn an_acknowledged_ping_passes_in_plaintext_and_in_tls() {
         let plain = found(answer, ping(None), seconds(10));
         assert_eq!((plain.status, plain.output.as_str()), (CheckStatus::Passing, "HTTP2 ping was successful"));
         for tls in [verified("localhost"), unverified()] {

@@ -43,12 +43,12 @@ mod tests {
         for host in ["localhost", ""] {
             assert_eq!(on_tokio(&tcp(&format!("{host}:{port}")), seconds(5), limit()).status, CheckStatus::Passing, "{host}");
         }
-        for (addr, said) in [
+        for (addr, text) in [
             ("web", "dial tcp: address web: missing port in address"),
             ("127.0.0.1:none", "dial tcp: lookup tcp/none: unknown port"),
             ("no-such-host.invalid:80", "dial tcp: lookup no-such-host.invalid: no such host"),
         ] {
-            assert_eq!(on_tokio(&tcp(addr), seconds(20), limit()).output, said);
+            assert_eq!(on_tokio(&tcp(addr), seconds(20), limit()).output, text);
         }
     }
 

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_a_trusted_authority_for_the_right_name_passes() {
+    fn a_certificate_of_a_trusted_ca_for_the_right_name_passes() {
         for name in ["", "web.test", "localhost", "127.0.0.1"] {
             assert_eq!(agreed(SERVER, verified(name)).output, "TCP connect SERVER: Success", "{name}");
         }
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_that_shows_itself_is_taken_if_it_is_trusted_and_has_the_name() {
+    fn an_ca_that_shows_itself_is_taken_if_it_is_trusted_and_has_the_name() {
         for (trusted, name, said) in [
             (SELF_SIGNED, "", "TCP connect SERVER: Success"),
             (SELF_SIGNED, "localhost", "TCP connect SERVER: Success"),

@@ -111,11 +111,11 @@ impl Engine {
     }
 
     /// Sets the running containers, and sends an event to all listeners.
-    async fn run(&self, names: &[&'static str], told: &str) {
+    async fn run(&self, names: &[&'static str], reported: &str) {
         *self.names.lock().expect("no panic while held") = names.to_vec();
         let mut streams = std::mem::take(&mut *self.streams.lock().expect("no panic while held"));
         for stream in &mut streams {
-            let event = format!(r#"{{"Type":"container","Action":"start","Actor":{{"ID":"{told}"}}}}"#);
+            let event = format!(r#"{{"Type":"container","Action":"start","Actor":{{"ID":"{reported}"}}}}"#);
             stream.write_all(event.as_bytes()).await.expect("writes");
         }
         self.streams.lock().expect("no panic while held").extend(streams);

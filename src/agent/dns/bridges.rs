@@ -38,21 +38,21 @@ type Bridges<R> = BTreeMap<IpAddr, Result<BridgeListener<R>, String>>;
 impl<R: Runtime> Dns<R> {
     /// Serves DNS on all of the engine's bridges until it is dropped.
     pub(super) async fn serve_containers(self, containers: ContainerDns) {
-        let (mut bridges, mut said) = (Bridges::<R>::new(), None);
+        let (mut bridges, mut message) = (Bridges::<R>::new(), None);
         loop {
             match gateways::<R>(&containers.engine).await {
                 Ok(found) => {
-                    said = None;
+                    message = None;
                     self.listen_at(&mut bridges, wanted(found, &containers.elsewhere)).await;
                 }
                 // The networks outlive the engine, so the current listeners stay.
                 Err(error) => {
                     let why = error.to_string();
-                    if said.as_ref() != Some(&why) {
+                    if message.as_ref() != Some(&why) {
                         let socket = containers.engine.display();
                         tracing::warn!(%socket, %why, advice = error.advice(), "dns: cannot list Docker networks; retrying");
                     }
-                    said = Some(why);
+                    message = Some(why);
                 }
             }
             sleep::<R>(LOOK).await;
@@ -93,9 +93,9 @@ async fn gateways<R: Runtime>(engine: &Path) -> Result<Vec<IpAddr>, DockerError>
 /// The host's addresses in a network. The engine omits a gateway that it chose itself, which is the subnet's first
 /// address.
 fn gateways_of(network: &ContainerNetwork) -> Vec<IpAddr> {
-    let told = network.gateways();
-    if !told.is_empty() || network.driver != "bridge" {
-        return told;
+    let reported = network.gateways();
+    if !reported.is_empty() || network.driver != "bridge" {
+        return reported;
     }
     network.subnets().iter().filter_map(|subnet| first_address(&subnet.subnet)).collect()
 }

@@ -125,9 +125,9 @@ mod tests {
         other.count(CountedEvent::PtrQuery);
         other.refuse(RefusalReason::Class);
         assert_eq!(one.of(CountedEvent::PtrQuery), 1);
-        let mut told = metrics([&one, &other].into_iter());
-        told.retain(|metric| metric.reading != Reading::Total(0.0));
-        let shown: Vec<_> = told.iter().map(|metric| (metric.name.as_str(), metric.labels.get("reason"), &metric.reading)).collect();
+        let mut reported = metrics([&one, &other].into_iter());
+        reported.retain(|metric| metric.reading != Reading::Total(0.0));
+        let shown: Vec<_> = reported.iter().map(|metric| (metric.name.as_str(), metric.labels.get("reason"), &metric.reading)).collect();
         let class = "class".to_owned();
         assert_eq!(shown, [("dns.ptr_query", None, &Reading::Total(2.0)), ("dns.refused", Some(&class), &Reading::Total(1.0))]);
     }

@@ -129,8 +129,8 @@ mod tests {
         for cut in 1..text.len() {
             let mut lines = EventLines::default();
             text.as_bytes().chunks(cut).for_each(|piece| lines.take(piece));
-            let told: Vec<&str> = lines.news.iter().map(|news| news.container.as_str()).collect();
-            assert_eq!((told, lines.is_broken), (vec!["aa", "bb"], false), "cut into pieces of {cut}");
+            let reported: Vec<&str> = lines.news.iter().map(|news| news.container.as_str()).collect();
+            assert_eq!((reported, lines.is_broken), (vec!["aa", "bb"], false), "cut into pieces of {cut}");
             assert!(lines.text.len() <= 1, "what was read is not kept");
         }
     }

@@ -41,8 +41,8 @@ impl ContainerNetwork {
 
     /// The addresses at which containers reach the host. Empty unless this is a bridge network.
     pub fn gateways(&self) -> Vec<IpAddr> {
-        let told = self.subnets().iter().filter(|_| self.driver == "bridge");
+        let reported = self.subnets().iter().filter(|_| self.driver == "bridge");
         // Some engines append the prefix length.
-        told.filter_map(|subnet| subnet.gateway.split('/').next()?.parse().ok()).collect()
+        reported.filter_map(|subnet| subnet.gateway.split('/').next()?.parse().ok()).collect()
     }
 }

@@ -74,11 +74,11 @@ fn written(clocks: Clocks) -> Vec<u8> {
 
 /// `None` if the slot was never completely written.
 fn read(place: Option<&[u8]>) -> Option<Clocks> {
-    let (said, sum) = place?.split_last_chunk::<4>()?;
-    if crc32fast::hash(said) != u32::from_le_bytes(*sum) {
+    let (text, sum) = place?.split_last_chunk::<4>()?;
+    if crc32fast::hash(text) != u32::from_le_bytes(*sum) {
         return None;
     }
-    let (events, questions) = codec::decode("gossip clocks", VERSION, said).ok()?;
+    let (events, questions) = codec::decode("gossip clocks", VERSION, text).ok()?;
     Some(Clocks { events, questions })
 }
 

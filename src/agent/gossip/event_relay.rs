@@ -42,7 +42,7 @@ pub(super) async fn relay_events<D: Disk>(
 fn time_of(what: &PublicPool) -> Clocks {
     match what {
         PublicPool::Event(event) => Clocks { events: event.at, ..Clocks::default() },
-        PublicPool::Question(question) => Clocks { questions: question.at, ..Clocks::default() },
+        PublicPool::Question(query) => Clocks { questions: query.at, ..Clocks::default() },
     }
 }
 

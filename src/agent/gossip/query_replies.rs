@@ -52,8 +52,8 @@ pub(super) struct ReplySender {
 
 /// Creates the channel.
 pub(super) fn asker() -> (ReplySender, QueryReplies) {
-    let ((words, heard), (end, ended)) = (mpsc::channel(WORDS), oneshot::channel());
-    (ReplySender { words, end, lost: BTreeSet::new() }, QueryReplies { words: heard, end: Some(ended) })
+    let ((words, received), (end, ended)) = (mpsc::channel(WORDS), oneshot::channel());
+    (ReplySender { words, end, lost: BTreeSet::new() }, QueryReplies { words: received, end: Some(ended) })
 }
 
 impl ReplySender {

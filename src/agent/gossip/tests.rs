@@ -293,7 +293,7 @@ fn a_restarted_agent_is_told_what_it_missed_and_nothing_again() {
 }
 
 #[test]
-fn what_comes_back_to_a_question_ends_with_the_tally() {
+fn what_comes_back_to_a_query_ends_with_the_tally() {
     Tokio::block_on(async {
         let (a, (agent, mut public)) = (pool("a").await, mpsc::channel(1));
         let b = start(PoolSetup { public: Some(agent), ..setup("b") }).await.unwrap();

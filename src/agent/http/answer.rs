@@ -32,10 +32,10 @@ impl Stream {
         activity: &Arc<ConnectionActivity>,
         now: fn() -> Instant,
     ) -> Stream {
-        let told = activity.clone();
+        let reported = activity.clone();
         Stream {
             parts: Box::pin(parts),
-            finish: Box::pin(async move { told.ordered(ConnectionSignal::Finish).await }),
+            finish: Box::pin(async move { reported.ordered(ConnectionSignal::Finish).await }),
             activity: activity.clone(),
             now,
         }

@@ -39,11 +39,11 @@ pub(super) async fn collect<R: Runtime>(mut body: Incoming, headers: &HeaderMap,
     Ok(collected)
 }
 
-/// Drains up to `most` bytes until the timeout. Returns how many it read.
-async fn discard<R: Runtime>(body: &mut Incoming, most: u64) -> u64 {
+/// Drains up to `max` bytes until the timeout. Returns how many it read.
+async fn discard<R: Runtime>(body: &mut Incoming, max: u64) -> u64 {
     let mut count = 0;
     let _over = timeout::<R, _>(DISCARD_TIMEOUT, async {
-        while count < most {
+        while count < max {
             match body.frame().await {
                 Some(Ok(frame)) => count += frame.data_ref().map_or(0, |chunk| chunk.len() as u64),
                 Some(Err(_)) | None => break,

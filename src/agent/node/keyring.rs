@@ -27,17 +27,17 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
         let own = pool.local().name().clone();
         return RingReport { members: 1, errors: [(own, why.to_owned())].into(), ..RingReport::default() };
     };
-    let question =
+    let query =
         QuestionSpec { name: QUESTION.to_owned(), payload, scope: Scope::default(), patience: None, relays: call.relays, until: 100 };
-    let said = ask_everybody(pool, question).await;
-    let mut report = RingReport { members: said.members, silent: said.silent, ..RingReport::default() };
+    let message = ask_everybody(pool, query).await;
+    let mut report = RingReport { members: message.members, silent: message.silent, ..RingReport::default() };
     // A member without any of our keys replies that the query does not match.
     for member in pool.members().iter().filter(|member| member.status == MemberStatus::Alive).map(|member| member.name()) {
-        if !said.answers.contains_key(member) && !report.silent.contains(member) {
+        if !message.answers.contains_key(member) && !report.silent.contains(member) {
             report.errors.insert(member.clone(), "No installed keys could decrypt the request".to_owned());
         }
     }
-    for (member, answer) in said.answers {
+    for (member, answer) in message.answers {
         let opened = pool.encryption().open_secret(&answer).and_then(|answer| String::from_utf8(answer).ok());
         let lines: Vec<&str> = opened.as_deref().unwrap_or("the answer cannot be read").lines().collect();
         match lines.as_slice() {
@@ -52,21 +52,21 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
 }
 
 /// Answers a keyring query. A sender without one of our keys learns nothing.
-pub(crate) async fn answer<R: Runtime>(pool: &GossipPool<R>, question: Arc<Question>) {
-    let asked = pool.encryption().open_secret(&question.payload).and_then(|text| String::from_utf8(text).ok());
-    let Some(request) = asked.as_deref().and_then(parse) else { return pool.say(question, QuestionReply::Nothing).await };
+pub(crate) async fn answer<R: Runtime>(pool: &GossipPool<R>, query: Arc<Question>) {
+    let asked = pool.encryption().open_secret(&query.payload).and_then(|text| String::from_utf8(text).ok());
+    let Some(request) = asked.as_deref().and_then(parse) else { return pool.say(query, QuestionReply::Nothing).await };
     let text = match request {
         KeyringRequest::List => pool.encryption().keyring().map_or_else(|| DONE.to_owned(), |ring| list(&ring)),
         KeyringRequest::Change(change) => match pool.encryption().change(change).await {
             Ok(()) => {
-                tracing::info!(asker = %question.asker, "the gossip keyring was changed");
+                tracing::info!(asker = %query.asker, "the gossip keyring was changed");
                 DONE.to_owned()
             }
             Err(refusal) => refusal.to_string(),
         },
     };
     let word = pool.encryption().seal_secret(text.as_bytes()).map_or(QuestionReply::Nothing, QuestionReply::Answer);
-    pool.say(question, word).await;
+    pool.say(query, word).await;
 }
 
 fn list(ring: &Keyring) -> String {

@@ -84,17 +84,17 @@ mod tests {
         let path = std::env::temp_dir().join(format!("muster-syslog-{}", std::process::id()));
         let mut sender = SyslogSender { tag: "m".to_owned(), ..SyslogSender::new(SyslogSettings { facility: 16, socket: path.clone() }) };
         assert!(sender.write(b"nobody listens\n", Level::INFO).is_err());
-        let (daemon, mut heard) = (UnixDatagram::bind(&path).unwrap(), [0; 64]);
+        let (daemon, mut received) = (UnixDatagram::bind(&path).unwrap(), [0; 64]);
         sender.write(b"two\nlines\n", Level::WARN).unwrap();
-        let length = daemon.recv(&mut heard).unwrap();
-        assert_eq!(heard[..length], *format!("<132>m[{}]: two lines\n", std::process::id()).as_bytes());
+        let length = daemon.recv(&mut received).unwrap();
+        assert_eq!(received[..length], *format!("<132>m[{}]: two lines\n", std::process::id()).as_bytes());
         assert!((0..100_000).any(|_| sender.write(b"unread\n", Level::INFO).is_err()), "a full socket holds nobody for ever");
 
         std::fs::remove_file(&path).unwrap();
         let daemon = UnixListener::bind(&path).unwrap();
         sender.write(b"again\n", Level::ERROR).unwrap();
-        daemon.accept().unwrap().0.read_exact(&mut heard[..6]).unwrap();
-        assert_eq!(&heard[..6], b"<131>m");
+        daemon.accept().unwrap().0.read_exact(&mut received[..6]).unwrap();
+        assert_eq!(&received[..6], b"<131>m");
         std::fs::remove_file(path).unwrap();
     }
 }

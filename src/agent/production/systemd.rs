@@ -89,9 +89,9 @@ mod tests {
             assert_eq!(heard(&listener), "READY=1", "{variable}");
             let before = monotonic_micros();
             socket.tell(AgentNotice::Reloading);
-            let told = heard(&listener);
-            let at: i64 = told.strip_prefix("RELOADING=1\nMONOTONIC_USEC=").unwrap().parse().unwrap();
-            assert!((before..=monotonic_micros()).contains(&at), "{told}");
+            let reported = heard(&listener);
+            let at: i64 = reported.strip_prefix("RELOADING=1\nMONOTONIC_USEC=").unwrap().parse().unwrap();
+            assert!((before..=monotonic_micros()).contains(&at), "{reported}");
             socket.tell(AgentNotice::Stopping);
             assert_eq!(heard(&listener), "STOPPING=1");
         }

@@ -106,16 +106,16 @@ mod tests {
     #[test]
     fn memory_is_told_in_bytes() {
         let table = "MemTotal:        1000 kB\nMemFree:          100 kB\nMemAvailable:     250 kB\n";
-        let told = memory(table);
-        assert_eq!((told.total, told.free, told.available, told.used), (1_024_000, 102_400, 256_000, 768_000));
-        assert_eq!(told.used_percent, 75.0);
+        let reported = memory(table);
+        assert_eq!((reported.total, reported.free, reported.available, reported.used), (1_024_000, 102_400, 256_000, 768_000));
+        assert_eq!(reported.used_percent, 75.0);
     }
 
     #[test]
     fn each_core_has_a_row() {
         let table = "processor\t: 0\nvendor_id\t: A\ncpu MHz\t\t: 2000.5\n\nprocessor\t: 1\nvendor_id\t: A\n\n";
-        let told = cores(table);
-        assert_eq!((told.len(), told[1].cpu, told[0].mhz), (2, 1, 2000.5));
+        let reported = cores(table);
+        assert_eq!((reported.len(), reported[1].cpu, reported[0].mhz), (2, 1, 2000.5));
     }
 
     #[test]

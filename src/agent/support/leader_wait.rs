@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn patience_ends_and_no_pause_outlasts_it() {
+    fn timeout_ends_and_no_pause_outlasts_it() {
         Tokio::block_on(async {
             let time_limit = Duration::from_millis(30);
             let (mut hold, before) = (LeaderWait::new::<Tokio>(time_limit), Tokio::now());

@@ -218,13 +218,13 @@ mod tests {
                 self.0.lock().unwrap().push(level);
             }
         }
-        let (journal, told) = (LogStream::new(), Arc::default());
-        journal.write_by(Box::new(Note(Arc::clone(&told))));
+        let (journal, reported) = (LogStream::new(), Arc::default());
+        journal.write_by(Box::new(Note(Arc::clone(&reported))));
         let info = journal.read(TEXT).unwrap();
         let debug = journal.read(Monitor { level: Level::Debug, ..TEXT }).unwrap();
         drop(debug);
         drop(info);
-        assert_eq!(*told.lock().unwrap(), [Some(Level::Info), Some(Level::Debug), Some(Level::Info), None]);
+        assert_eq!(*reported.lock().unwrap(), [Some(Level::Info), Some(Level::Debug), Some(Level::Info), None]);
     }
 
     #[test]

@@ -95,8 +95,8 @@ struct LogStreamLayer(LogStream);
 
 impl<S: Subscriber> Layer<S> for LogStreamLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut said = EventText::default();
-        event.record(&mut said);
+        let mut output = EventText::default();
+        event.record(&mut output);
         let metadata = event.metadata();
         let level = match *metadata.level() {
             tracing::Level::ERROR => Level::Error,
@@ -105,7 +105,8 @@ impl<S: Subscriber> Layer<S> for LogStreamLayer {
             tracing::Level::DEBUG => Level::Debug,
             tracing::Level::TRACE => Level::Trace,
         };
-        let line = LogLine { time: Tokio::wall(), level, module: module_of(metadata.target()), message: said.message, fields: said.fields };
+        let line =
+            LogLine { time: Tokio::wall(), level, module: module_of(metadata.target()), message: output.message, fields: output.fields };
         self.0.write(&line);
     }
 }

@@ -34,10 +34,10 @@ struct KvArguments {
     token: String,
 }
 
-pub(super) fn operation(value: &DefinitionValue, most: u64) -> Result<TxnOp, OperationError> {
+pub(super) fn operation(value: &DefinitionValue, max: u64) -> Result<TxnOp, OperationError> {
     let fields = open_spaced(value, &KV)?;
     let verb = text(&fields, "Verb")?;
-    let sent = read(&fields, most)?;
+    let sent = read(&fields, max)?;
     let whole_tree = matches!(verb.as_str(), "delete-tree" | "get-tree");
     if sent.key.is_empty() && !whole_tree && verb != "check-token" {
         return Err(OperationError::Op("Must provide key".to_owned()));
@@ -45,12 +45,12 @@ pub(super) fn operation(value: &DefinitionValue, most: u64) -> Result<TxnOp, Ope
     of_verb(&verb, sent)
 }
 
-fn read(fields: &Fields<'_>, most: u64) -> Result<KvArguments, OperationError> {
+fn read(fields: &Fields<'_>, max: u64) -> Result<KvArguments, OperationError> {
     let key = text(fields, "Key")?;
     let value = decode(&text(fields, "Value")?)?;
     let length = value.len() as u64;
-    if length > most {
-        return Err(ApiError::new(413, format!("Value for key {} is too large ({length} > {most} bytes)", quote(&key))).into());
+    if length > max {
+        return Err(ApiError::new(413, format!("Value for key {} is too large ({length} > {max} bytes)", quote(&key))).into());
     }
     Ok(KvArguments {
         key: Key::from(key.as_str()),

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folders_files_are_read_in_the_order_of_their_names() {
+    fn a_directories_files_are_read_in_the_order_of_their_names() {
         let dir = TestDir::new("order", &[("b.hcl", "2"), ("a.json", "1"), ("README.md", "3"), ("c.json~", "4")]);
         let files = read_path(&dir.0, None).unwrap();
         let actual: Vec<_> = files.iter().map(|file| (file.text.as_str(), file.format)).collect();

@@ -164,8 +164,8 @@ mod tests {
             ("-output=/dev", "directory already exists"),
             (&format!("-output={}", "x".repeat(101)), "at most 100 bytes"),
         ] {
-            let said = plan(line).unwrap_err();
-            assert!(said.contains(why), "{line}: {said}");
+            let text = plan(line).unwrap_err();
+            assert!(text.contains(why), "{line}: {text}");
         }
         let plan = plan("-capture=agent -capture=logs -capture=agent -output=/none/x/").unwrap();
         assert_eq!((plan.targets, plan.archive), (vec!["logs", "agent"], Some("/none/x.tar.gz".into())));

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_come_last_and_a_folder_is_read_once() {
+    fn flags_come_last_and_a_directory_is_read_once() {
         let actual = |line: &str, is_there: bool| {
             let given = Args::parse(&words(line), &agent::flags()).unwrap();
             agent_words(words(line), &given, is_there).join(" ")

@@ -151,6 +151,6 @@ fn a_job_is_a_line_a_program_or_a_script() {
         ("-wait-repl=2h x", "at most 1h"),
         ("-prefix=/ x", "must not be empty"),
     ] {
-        assert!(plan(line).is_err_and(|said| said.contains(why)), "{line}");
+        assert!(plan(line).is_err_and(|message| message.contains(why)), "{line}");
     }
 }

@@ -70,7 +70,7 @@ async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, n
             biased;
             rang = alarm.at(next) => rang?,
             notice = notices.next() => holder.notice(notice),
-            heard = holder.guarded.next() => match heard {
+            received = holder.guarded.next() => match received {
                 CommandEvent::Failed(why) => {
                     holder.guarded.entrust(None);
                     return Err(io::Error::other(why));

@@ -128,7 +128,7 @@ mod tests {
     use super::{dir, size};
 
     #[test]
-    fn a_folder_is_the_first_parts_of_a_key() {
+    fn a_directory_is_the_first_parts_of_a_key() {
         assert_eq!((dir(b"a/b/c/d", 2), dir(b"a/b", 2), dir(b"a", 1), dir(b"/x", 1)), ("a/b".into(), "a/b".into(), "a".into(), "".into()));
         assert_eq!((size(17), size(2_048), size(3 << 30)), ("17B".into(), "2.0KB".into(), "3.0GB".into()));
     }

@@ -120,9 +120,9 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     let mut command = Command::new(program);
     command.args(args);
     if call.args.is_on("poised") {
-        let mut said = Vec::new();
-        io::stdin().lock().read_to_end(&mut said).map_err(|e| format!("Error reading the variables of {program}: {e}"))?;
-        match variables(&said) {
+        let mut message = Vec::new();
+        io::stdin().lock().read_to_end(&mut message).map_err(|e| format!("Error reading the variables of {program}: {e}"))?;
+        match variables(&message) {
             Some(variables) => command.envs(variables).stdin(Stdio::null()),
             // The parent no longer wants the command to run.
             None => return Ok(Report::default()),

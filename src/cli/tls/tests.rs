@@ -125,7 +125,7 @@ fn told(name: &GeneralName<'_>) -> String {
 }
 
 #[test]
-fn a_new_authority_is_as_consuls_but_for_its_makers_address() {
+fn a_new_ca_is_as_consuls_but_for_its_makers_address() {
     let dir = TestDir::new("authority");
     assert_eq!(dir.out("ca"), "==> Saved consul-agent-ca.pem\n==> Saved consul-agent-ca-key.pem\n");
     let der = CertificateDer::from_pem_slice(dir.text("consul-agent-ca.pem").as_bytes()).unwrap();
@@ -194,7 +194,7 @@ fn files_are_never_replaced_and_only_their_owner_reads_keys() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_is_named() {
+fn a_directory_that_cannot_be_written_is_named() {
     let mut dir = TestDir::new("gone");
     dir.0.push("none");
     let error = dir.at(NOW, "ca").unwrap_err();

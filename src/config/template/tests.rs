@@ -64,7 +64,7 @@ fn filters_follow_the_documentation() {
 }
 
 #[test]
-fn hyphens_trim_the_blanks_outside() {
+fn hyphens_trim_the_spaces_outside() {
     for (text, result) in [
         ("a  {{- \tGetPublicIP }} b", "a8.8.8.8 b"),
         ("a {{ GetPublicIP -}} \n b", "a 8.8.8.8b"),

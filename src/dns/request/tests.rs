@@ -78,9 +78,9 @@ fn what_is_broken_hears_the_code_for_it_and_little_more() {
         (changed(&[(11, 1)], &[b"\x01a", OPT]), RefusalReason::Edns, 1),
         (changed(&[(11, 1)], &[b"\0\0\x29\x10\0\0\0\0\0\0\x01\0"]), RefusalReason::Edns, 1),
     ] {
-        let (said, reply) = refused(&message);
+        let (text, reply) = refused(&message);
         let reply = reply.expect("a reply");
-        assert_eq!((said, reply[3]), (reason, code), "{message:?}");
+        assert_eq!((text, reply[3]), (reason, code), "{message:?}");
         assert!(reply.len() <= message.len() && reply[..2] == message[..2] && reply[2] & 0x86 == 0x80);
     }
 }

@@ -17,14 +17,14 @@ fn world() -> World {
 #[test]
 fn instances_that_say_their_protocols_are_told_with_them() {
     let mut world = world();
-    let told = [
+    let reported = [
         "1 20010db8000000000000000000000007.addr.dc1.consul. alpn=h3 port=8444 ipv6hint=2001:db8::7",
         "1 n1.node.dc1.consul. alpn=h2,http/1.1 port=8443 ipv4hint=10.0.0.1",
     ];
     for (kind, word) in [(RecordType::Https, "HTTPS"), (RecordType::Svcb, "SVCB")] {
         let response = world.ask_so("web.service.consul", kind, EDNS);
         let answers: Vec<String> = response.answers().iter().map(|answer| answer.replace(", ", ",").replace([',', ' '], " ")).collect();
-        let expected = told.map(|told| format!("web.service.consul. 0 IN {word} {told}").replace(',', " "));
+        let expected = reported.map(|reported| format!("web.service.consul. 0 IN {word} {reported}").replace(',', " "));
         let squeezed =
             |texts: &[String]| texts.iter().map(|text| text.split_whitespace().collect::<Vec<_>>().join(" ")).collect::<Vec<_>>();
         assert_eq!(squeezed(&answers), squeezed(&expected));

@@ -251,8 +251,9 @@ fn a_target_that_is_a_name_of_ours_brings_its_addresses_along() {
     let response = world.ask_so("web.service.consul", RecordType::Srv, QueryOptions { followed: &followed, ..EDNS });
     assert_eq!(response.follow, [name("db.service.consul")], "others' names are the asker's to resolve");
     assert_eq!(response.answers().len(), 3);
-    let told = ["db.service.consul. 0 IN CNAME n7.node.consul.", "n1.node.dc1.consul. 0 IN A 10.0.0.1", "n7.node.consul. 0 IN A 10.0.0.7"];
-    assert_eq!(response.additionals(), told);
+    let reported =
+        ["db.service.consul. 0 IN CNAME n7.node.consul.", "n1.node.dc1.consul. 0 IN A 10.0.0.1", "n7.node.consul. 0 IN A 10.0.0.7"];
+    assert_eq!(response.additionals(), reported);
 }
 
 #[test]

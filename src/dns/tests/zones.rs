@@ -153,8 +153,8 @@ fn a_prepared_query_answers_with_what_it_chose_in_its_order() {
     composer.choose(&query, &mut ChaCha8Rng::seed_from_u64(3));
     let composed = composer.compose(&query, &[], Timestamp::default());
     let response = super::world::response(&request, composer.message(), composed, Vec::new());
-    let told: Vec<String> = response.message.answers.iter().map(ToString::to_string).collect();
-    assert_eq!(told, [0, 1, 2].map(|n| format!("q.query.consul. 7 IN SRV 1 1 80 n{n}.node.dc2.consul.")));
+    let reported: Vec<String> = response.message.answers.iter().map(ToString::to_string).collect();
+    assert_eq!(reported, [0, 1, 2].map(|n| format!("q.query.consul. 7 IN SRV 1 1 80 n{n}.node.dc2.consul.")));
 }
 
 #[test]

@@ -34,8 +34,8 @@ fn a_death_after_an_announced_leave_counts_as_left() {
     let mut machine = machine_among(1, &[2, 3]);
     tell(&mut machine, start(), 2, vec![claim(ClaimKind::Leaving, 2, 0, 2)]);
     assert_eq!(status(&machine, 2), MemberStatus::Leaving);
-    let said = tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 0, 3)]);
-    assert_eq!(events(&said)[0].kind, EventKind::Left);
+    let text = tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 0, 3)]);
+    assert_eq!(events(&text)[0].kind, EventKind::Left);
 }
 
 #[test]
@@ -109,8 +109,8 @@ fn the_failed_are_forgotten_after_72_hours_and_the_left_after_24() {
         let end = start() + HOUR * hours;
         machine.handle_timeout(end - Duration::from_secs(1));
         assert!(events(&drain(&mut machine)).is_empty(), "{kind:?}");
-        let said = pass(&mut machine, end + Duration::from_secs(15));
-        assert_eq!(events(&said)[0].kind, EventKind::Reaped, "{kind:?}");
+        let text = pass(&mut machine, end + Duration::from_secs(15));
+        assert_eq!(events(&text)[0].kind, EventKind::Reaped, "{kind:?}");
         assert_eq!(status(&machine, 2), MemberStatus::None);
     }
 }

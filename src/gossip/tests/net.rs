@@ -91,12 +91,12 @@ pub fn drain(machine: &mut Gossip) -> Vec<GossipOutput> {
 
 /// Runs the timers up to `until` with no peer responding, and returns the outputs.
 pub fn pass(machine: &mut Gossip, until: Instant) -> Vec<GossipOutput> {
-    let mut said = Vec::new();
+    let mut text = Vec::new();
     while let Some(due) = machine.poll_timeout().filter(|due| due.at <= until) {
         machine.handle_timeout(due.at);
-        said.extend(drain(machine));
+        text.extend(drain(machine));
     }
-    said
+    text
 }
 
 pub fn packets(outputs: &[GossipOutput]) -> Vec<(SocketAddr, Packet)> {
@@ -317,7 +317,7 @@ impl Net {
             GossipOutput::Joined { contacted, .. } => format!("n{n} joined {contacted}"),
             GossipOutput::Departed => format!("n{n} departed"),
             GossipOutput::Fired(event) => format!("n{n} hears {}@{}", event.name, event.at),
-            GossipOutput::Asked(question) => format!("n{n} is asked {}@{}", question.name, question.at),
+            GossipOutput::Asked(query) => format!("n{n} is asked {}@{}", query.name, query.at),
             GossipOutput::Said { by, word, .. } => format!("n{n} hears {by} say {word:?}"),
             GossipOutput::Finished { tally, .. } => format!("n{n} has heard all but {} of {}", tally.silent.len(), tally.members),
         };
@@ -348,7 +348,7 @@ fn in_words(packet: &Packet) -> String {
             format!("{} {}@{} by {}", claim.about, format!("{:?}", claim.kind).to_lowercase(), claim.incarnation, claim.by)
         }
         Rumor::Event(event) => format!("{}@{}", event.name, event.at),
-        Rumor::Question(question) => format!("{}@{}?", question.name, question.at),
+        Rumor::Question(query) => format!("{}@{}?", query.name, query.at),
     });
     head.chain(rumors).collect::<Vec<_>>().join(", ")
 }
@@ -359,7 +359,7 @@ fn frame_in_words(frame: &SyncFrame) -> String {
         SyncFrame::Ack => "I am".to_owned(),
         SyncFrame::Open(open) => format!("let us compare{}", if open.own.is_some() { ", here am I" } else { "" }),
         SyncFrame::Same => "all the same".to_owned(),
-        SyncFrame::Told(told) => format!("it is {}, {} events", told.clock, told.events.len()),
+        SyncFrame::Told(reported) => format!("it is {}, {} events", reported.clock, reported.events.len()),
         SyncFrame::Refused { reason } => format!("refused: {reason}"),
         SyncFrame::Buckets { .. } => "my buckets".to_owned(),
         SyncFrame::Digests { buckets } => format!("{} of them differ", buckets.len()),

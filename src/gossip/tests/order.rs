@@ -133,7 +133,7 @@ fn when_too_many_wait_the_first_is_told_before_its_turn() {
 }
 
 #[test]
-fn what_has_come_while_the_process_stood_still_is_heard_before_patience_ends() {
+fn what_has_come_while_the_process_stood_still_is_heard_before_timeout_ends() {
     let mut machine = machine_among(1, &[2]);
     tell(&mut machine, start(), 2, vec![rumor(2, 2, &[(1, 1)])]);
     pass(&mut machine, after(1800));
@@ -173,12 +173,12 @@ fn who_comes_back_is_told_what_was_fired_meanwhile_and_nothing_again() {
     net.run_for(Duration::from_secs(90));
     net.input(3, GossipInput::Fire { event: event(0, 3, &[]) });
     net.run_for(Duration::from_secs(2));
-    let mut heard: BTreeMap<usize, Vec<EventMark>> = BTreeMap::new();
+    let mut received: BTreeMap<usize, Vec<EventMark>> = BTreeMap::new();
     for (n, output) in &net.outputs[before..] {
-        heard.entry(*n).or_default().extend(told(std::slice::from_ref(output)));
+        received.entry(*n).or_default().extend(told(std::slice::from_ref(output)));
     }
-    assert_eq!(heard[&3], [(2, 2), (3, 3)]);
-    assert_eq!((&heard[&1], &heard[&2]), (&vec![(3, 3)], &vec![(3, 3)]), "its clock goes on");
+    assert_eq!(received[&3], [(2, 2), (3, 3)]);
+    assert_eq!((&received[&1], &received[&2]), (&vec![(3, 3)], &vec![(3, 3)]), "its clock goes on");
 }
 
 #[test]

@@ -51,11 +51,11 @@ fn a_silent_member_is_asked_for_through_others_and_over_tcp_before_it_is_suspect
     let mut machine = machine_among(1, &[2, 3, 4, 5, 6]);
     let (at, ping, _) = next_ping(&mut machine);
     let ProbeMessage::Ping { to, .. } = &ping else { panic!("a ping") };
-    let said = pass(&mut machine, at + Duration::from_millis(500));
+    let text = pass(&mut machine, at + Duration::from_millis(500));
     let asked =
-        packets(&said).into_iter().filter(|(_, p)| matches!(&p.head, Some(ProbeMessage::AskPing { to: whom, .. }) if whom == to)).count();
+        packets(&text).into_iter().filter(|(_, p)| matches!(&p.head, Some(ProbeMessage::AskPing { to: whom, .. }) if whom == to)).count();
     assert_eq!(asked, 3, "the LAN profile's indirect checks");
-    assert!(said.iter().any(|output| matches!(output, GossipOutput::Dial { .. })), "TCP may get through");
+    assert!(text.iter().any(|output| matches!(output, GossipOutput::Dial { .. })), "TCP may get through");
     assert_eq!(machine.stats().suspicions, 0);
     pass(&mut machine, at + Duration::from_millis(1000));
     assert_eq!(machine.stats().suspicions, 1);
@@ -101,12 +101,12 @@ fn tcp_saves_a_member_that_no_datagram_reaches() {
 fn a_relay_says_so_when_the_target_stays_silent() {
     let mut machine = machine_among(1, &[2, 3]);
     let ask = ProbeMessage::AskPing { seq: 77, to: name(3), addr: addr(3) };
-    let said = say(&mut machine, start(), 2, Some(ask), vec![]);
+    let text = say(&mut machine, start(), 2, Some(ask), vec![]);
     assert!(
-        packets(&said).iter().any(|(to, p)| *to == addr(3) && matches!(&p.head, Some(ProbeMessage::Ping { to, .. }) if *to == name(3)))
+        packets(&text).iter().any(|(to, p)| *to == addr(3) && matches!(&p.head, Some(ProbeMessage::Ping { to, .. }) if *to == name(3)))
     );
-    let said = pass(&mut machine, start() + Duration::from_millis(400));
-    assert!(packets(&said).iter().any(|(to, p)| *to == addr(2) && p.head == Some(ProbeMessage::Nack { seq: 77 })));
+    let text = pass(&mut machine, start() + Duration::from_millis(400));
+    assert!(packets(&text).iter().any(|(to, p)| *to == addr(2) && p.head == Some(ProbeMessage::Nack { seq: 77 })));
 }
 
 #[test]
@@ -126,8 +126,8 @@ fn a_suspect_hears_of_it_first_from_whoever_probes_it() {
 fn a_failed_member_that_pings_is_told_that_it_counts_as_failed() {
     let mut machine = machine_among(1, &[2, 3]);
     tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 4, 3)]);
-    let said = say(&mut machine, start() + LATENCY, 2, Some(ProbeMessage::Ping { seq: 5, to: name(1), from: name(2) }), vec![]);
-    let (to, ack) = packets(&said).remove(0);
+    let text = say(&mut machine, start() + LATENCY, 2, Some(ProbeMessage::Ping { seq: 5, to: name(1), from: name(2) }), vec![]);
+    let (to, ack) = packets(&text).remove(0);
     assert_eq!(to, addr(2));
     assert!(matches!(ack.head, Some(ProbeMessage::AckAt { seq: 5, .. })));
     assert!(matches!(&ack.rumors[0], Rumor::Claim(c) if c.kind == ClaimKind::Failed && c.about == name(2) && c.incarnation == 4));
@@ -136,8 +136,8 @@ fn a_failed_member_that_pings_is_told_that_it_counts_as_failed() {
 #[test]
 fn a_ping_for_somebody_else_is_not_answered() {
     let mut machine = machine_among(1, &[2]);
-    let said = say(&mut machine, start(), 2, Some(ProbeMessage::Ping { seq: 5, to: name(9), from: name(2) }), vec![]);
-    assert_eq!(packets(&said), []);
+    let text = say(&mut machine, start(), 2, Some(ProbeMessage::Ping { seq: 5, to: name(9), from: name(2) }), vec![]);
+    assert_eq!(packets(&text), []);
     assert_eq!(machine.stats().refused, 1);
 }
 

@@ -36,15 +36,15 @@ fn finished(net: &Net) -> Vec<QuestionResult> {
 }
 
 fn answers(net: &Net) -> Vec<String> {
-    let said = net.outputs.iter().filter_map(|(_, output)| match output {
+    let text = net.outputs.iter().filter_map(|(_, output)| match output {
         GossipOutput::Said { ticket: 7, by, word: QuestionReply::Answer(bytes) } => {
             Some(format!("{by}={}", String::from_utf8_lossy(bytes)))
         }
         _ => None,
     });
-    let mut said: Vec<String> = said.collect();
-    said.sort();
-    said
+    let mut text: Vec<String> = text.collect();
+    text.sort();
+    text
 }
 
 fn ends_at(net: &Net) -> f64 {
@@ -53,7 +53,7 @@ fn ends_at(net: &Net) -> f64 {
 }
 
 #[test]
-fn a_question_ends_when_everybody_has_answered() {
+fn a_query_ends_when_everybody_has_answered() {
     let mut net = Net::formed(12);
     net.input(5, GossipInput::Ask { ticket: 7, id: 99, ask: ask(100, 0) });
     answer_all(&mut net, &[]);
@@ -65,7 +65,7 @@ fn a_question_ends_when_everybody_has_answered() {
 }
 
 #[test]
-fn who_kept_silent_is_told_when_the_patience_ends() {
+fn who_kept_silent_is_told_when_the_timeout_ends() {
     let mut net = Net::formed(12);
     net.input(5, GossipInput::Ask { ticket: 7, id: 99, ask: ask(100, 0) });
     answer_all(&mut net, &[3]);
@@ -99,8 +99,8 @@ fn a_word_is_told_once_however_often_it_comes_and_only_a_members() {
     super::net::drain(&mut machine);
     let mut hear = |by: usize, word: QuestionReply| {
         let saying = RelayedReply { question: 99, by: name(by), word };
-        let said = say(&mut machine, start(), 2, Some(ProbeMessage::Say(saying)), vec![]);
-        said.iter().filter(|output| matches!(output, GossipOutput::Said { .. })).count()
+        let text = say(&mut machine, start(), 2, Some(ProbeMessage::Say(saying)), vec![]);
+        text.iter().filter(|output| matches!(output, GossipOutput::Said { .. })).count()
     };
     let answer = || QuestionReply::Answer(b"1"[..].into());
     assert_eq!(
@@ -122,7 +122,7 @@ fn a_word_is_passed_on_to_members_only() {
 }
 
 #[test]
-fn a_question_is_heard_once() {
+fn a_query_is_heard_once() {
     let mut machine = machine_among(1, &[2, 3]);
     let (asker, reply_to, scope) = (name(2), addr(2), Scope::default());
     let (name, payload) = ("load".to_owned(), Default::default());

@@ -34,27 +34,27 @@ fn a_claim_about_oneself_is_refuted_above_its_incarnation() {
 fn a_claim_about_an_earlier_incarnation_of_oneself_is_answered_not_refuted_again() {
     let mut machine = machine_among(1, &[2, 3]);
     tell(&mut machine, start(), 2, vec![claim(ClaimKind::Suspect, 1, 4, 3)]);
-    let said = tell(&mut machine, start(), 3, vec![claim(ClaimKind::Suspect, 1, 2, 3)]);
+    let text = tell(&mut machine, start(), 3, vec![claim(ClaimKind::Suspect, 1, 2, 3)]);
     assert_eq!(machine.local().incarnation, 5);
-    assert!(packets(&said).iter().any(|(to, packet)| *to == addr(3) && packet.rumors.contains(&alive(1, 5))));
+    assert!(packets(&text).iter().any(|(to, packet)| *to == addr(3) && packet.rumors.contains(&alive(1, 5))));
 }
 
 #[test]
 fn who_calls_somebody_dead_at_an_incarnation_that_is_over_is_told_of_the_later_one() {
     let mut machine = machine_among(1, &[2, 3]);
     tell(&mut machine, start(), 2, vec![alive(2, 5)]);
-    let said = tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 4, 3)]);
+    let text = tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 4, 3)]);
     assert_eq!(status(&machine, 2), MemberStatus::Alive);
-    assert!(packets(&said).iter().any(|(to, packet)| *to == addr(3) && packet.rumors.contains(&alive(2, 5))));
+    assert!(packets(&text).iter().any(|(to, packet)| *to == addr(3) && packet.rumors.contains(&alive(2, 5))));
 }
 
 #[test]
 fn a_member_that_failed_a_short_time_ago_is_asked_whether_it_really_did() {
     let mut machine = machine_among(1, &[2, 3, 4, 5, 6, 7]);
     tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 0, 3)]);
-    let said = pass(&mut machine, start() + Duration::from_secs(300));
+    let text = pass(&mut machine, start() + Duration::from_secs(300));
     let asked =
-        packets(&said).into_iter().filter(|(to, packet)| *to == addr(2) && packet.rumors.contains(&claim(ClaimKind::Failed, 2, 0, 1)));
+        packets(&text).into_iter().filter(|(to, packet)| *to == addr(2) && packet.rumors.contains(&claim(ClaimKind::Failed, 2, 0, 1)));
     let asked = asked.count();
     assert!((6..=12).contains(&asked), "every 2.5 to 5 seconds for half a minute, then no more: {asked} times");
 }
@@ -72,14 +72,14 @@ fn only_a_newer_word_of_its_own_revives_the_dead() {
     let mut machine = machine_among(1, &[2, 3]);
     tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 1, 3)]);
     tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 10, 3)]);
-    let said = tell(&mut machine, start(), 3, vec![alive(2, 2)]);
+    let text = tell(&mut machine, start(), 3, vec![alive(2, 2)]);
     assert_eq!(status(&machine, 2), MemberStatus::Failed, "alive@2 is older than failed@10");
     let doubts =
-        packets(&said).into_iter().filter(|(to, packet)| *to == addr(2) && packet.rumors.contains(&claim(ClaimKind::Failed, 2, 10, 1)));
+        packets(&text).into_iter().filter(|(to, packet)| *to == addr(2) && packet.rumors.contains(&claim(ClaimKind::Failed, 2, 10, 1)));
     assert_eq!(doubts.count(), 1, "it is told at its address what it must outdo");
-    let said = tell(&mut machine, start(), 3, vec![alive(2, 11)]);
+    let text = tell(&mut machine, start(), 3, vec![alive(2, 11)]);
     assert_eq!(status(&machine, 2), MemberStatus::Alive);
-    assert_eq!(events(&said)[0].kind, EventKind::Joined);
+    assert_eq!(events(&text)[0].kind, EventKind::Joined);
 }
 
 #[test]
@@ -113,8 +113,8 @@ fn who_missed_that_somebody_came_back_does_not_bury_it_again() {
         tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 0, 3)]);
         tell(&mut machine, start(), 3, claims);
         let says_dead = |rumor: &Rumor| matches!(rumor, Rumor::Claim(claim) if claim.kind == ClaimKind::Failed && claim.incarnation > 0);
-        let said = next_gossip(&mut machine);
-        assert!(!said.iter().any(says_dead), "{said:?}");
+        let text = next_gossip(&mut machine);
+        assert!(!text.iter().any(says_dead), "{text:?}");
         tell(&mut machine, start() + Duration::from_secs(1), 2, vec![alive(2, 1)]);
         assert_eq!(status(&machine, 2), MemberStatus::Alive, "its word at that incarnation is still to come, and counts");
     }
@@ -144,10 +144,10 @@ fn new_tags_are_told_under_a_new_incarnation() {
     machine.handle(start(), GossipInput::SetTags { tags: new.clone() });
     assert_eq!(events(&drain(&mut machine))[0].kind, EventKind::Updated);
     assert_eq!(machine.local().incarnation, 1);
-    let told = next_gossip(&mut machine);
-    assert!(matches!(&told[0], Rumor::Alive(alive) if alive.profile.tags == new && alive.incarnation == 1));
+    let reported = next_gossip(&mut machine);
+    assert!(matches!(&reported[0], Rumor::Alive(alive) if alive.profile.tags == new && alive.incarnation == 1));
     let mut other = machine_among(2, &[1]);
-    assert_eq!(events(&tell(&mut other, start(), 1, told))[0].kind, EventKind::Updated);
+    assert_eq!(events(&tell(&mut other, start(), 1, reported))[0].kind, EventKind::Updated);
     assert_eq!(other.member(&name(1)).unwrap().profile.tags, new);
 }
 
@@ -168,8 +168,8 @@ fn a_second_process_with_a_living_members_name_is_not_let_in() {
         profile.addr = addr(9);
         profile.tags = tags(9);
     });
-    let said = tell(&mut machine, start(), 9, vec![twin]);
-    assert_eq!(conflicts(&said), [&IdentityConflict::Name { name: name(2), holder: addr(2), claimant: addr(9) }]);
+    let text = tell(&mut machine, start(), 9, vec![twin]);
+    assert_eq!(conflicts(&text), [&IdentityConflict::Name { name: name(2), holder: addr(2), claimant: addr(9) }]);
     assert_eq!(machine.member(&name(2)).unwrap().addr(), addr(2));
 }
 
@@ -196,8 +196,8 @@ fn a_name_may_be_taken_over_from_the_left_at_once_and_from_the_failed_after_a_wh
 #[test]
 fn a_node_that_moved_keeps_its_name_under_a_new_address() {
     let mut machine = machine_among(1, &[2]);
-    let said = tell(&mut machine, start(), 9, vec![stranger(2, |profile| profile.addr = addr(9))]);
-    assert_eq!((events(&said)[0].kind, machine.member(&name(2)).unwrap().addr()), (EventKind::Updated, addr(9)));
+    let text = tell(&mut machine, start(), 9, vec![stranger(2, |profile| profile.addr = addr(9))]);
+    assert_eq!((events(&text)[0].kind, machine.member(&name(2)).unwrap().addr()), (EventKind::Updated, addr(9)));
 }
 
 #[test]
@@ -215,9 +215,9 @@ fn a_living_twin_with_our_id_does_not_make_us_bid_without_end() {
 fn a_second_name_with_a_living_members_node_id_is_not_let_in_but_a_renamed_node_is() {
     let mut machine = machine_among(1, &[2]);
     let renamed = || stranger(9, |profile| profile.tags = tags(2));
-    let said = tell(&mut machine, start(), 9, vec![renamed()]);
+    let text = tell(&mut machine, start(), 9, vec![renamed()]);
     let conflict = IdentityConflict::Id { id: crate::model::NodeId::parse(&id(2)).unwrap(), holder: name(2), claimant: name(9) };
-    assert_eq!(conflicts(&said), [&conflict]);
+    assert_eq!(conflicts(&text), [&conflict]);
     assert_eq!(status(&machine, 9), MemberStatus::None);
     tell(&mut machine, start(), 2, vec![claim(ClaimKind::Failed, 2, 0, 2)]);
     tell(&mut machine, start(), 9, vec![renamed()]);

@@ -18,7 +18,7 @@ fn three_meet_one_is_lost_and_returns() {
     net.trace.push("-- the cut heals".to_owned());
     net.heal();
     net.run_for(Duration::from_secs(15));
-    let told = net.trace.join("\n") + "\n";
+    let reported = net.trace.join("\n") + "\n";
     let golden = include_str!("story.txt");
-    assert!(told == golden, "the story has changed:\n{told}");
+    assert!(reported == golden, "the story has changed:\n{reported}");
 }

@@ -217,8 +217,8 @@ fn syncs_beyond_those_answered_at_once_wait_their_turn() {
     let mut answered = Vec::new();
     let mut on_stream = |machine: &mut Gossip, n: u64, event: StreamEvent| {
         machine.handle(start(), GossipInput::Stream { id: StreamId::Accepted(n), event });
-        let said = drain(machine);
-        answered.extend(said.iter().filter_map(|output| if let GossipOutput::StreamSend { id, .. } = output { Some(*id) } else { None }));
+        let text = drain(machine);
+        answered.extend(text.iter().filter_map(|output| if let GossipOutput::StreamSend { id, .. } = output { Some(*id) } else { None }));
         answered.len()
     };
     for n in 1..=70 {
@@ -265,6 +265,6 @@ fn the_wan_pool_compares_a_change_with_three_members_within_three_seconds() {
     let mut machine = Gossip::new(start(), GossipSetup { name: own, tags, datacenter: None, tuning, ..setup(1) });
     machine.acquaint(start(), (2..9).map(|n| (profile(n), 0)));
     tell(&mut machine, start(), 2, vec![claim(ClaimKind::Left, 8, 0, 8)]);
-    let said = pass(&mut machine, start() + Duration::from_secs(3));
-    assert!(said.iter().filter(|output| matches!(output, GossipOutput::Dial { .. })).count() >= 3, "{said:?}");
+    let text = pass(&mut machine, start() + Duration::from_secs(3));
+    assert!(text.iter().filter(|output| matches!(output, GossipOutput::Dial { .. })).count() >= 3, "{text:?}");
 }

@@ -126,8 +126,8 @@ fn what_an_older_release_wrote_is_refused_not_guessed_at() {
 
 /// The datagram with which `machine`, member 1, answers a ping.
 fn ack_of(machine: &mut Gossip) -> Vec<u8> {
-    let said = say(machine, start(), 2, Some(ProbeMessage::Ping { seq: 7, to: name(1), from: name(2) }), vec![]);
-    let mut sent = said.into_iter().filter_map(|output| if let GossipOutput::Send { bytes, .. } = output { Some(bytes) } else { None });
+    let text = say(machine, start(), 2, Some(ProbeMessage::Ping { seq: 7, to: name(1), from: name(2) }), vec![]);
+    let mut sent = text.into_iter().filter_map(|output| if let GossipOutput::Send { bytes, .. } = output { Some(bytes) } else { None });
     sent.next().expect("an ack").to_vec()
 }
 

@@ -28,7 +28,7 @@ fn less_than_a_minute_is_a_minute() {
 }
 
 #[test]
-fn a_service_that_recovers_begins_anew() {
+fn a_service_that_recovers_begins_again() {
     let mut world = World::new();
     world.watch(giving_up(90));
     world.run_for(secs(89));

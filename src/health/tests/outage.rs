@@ -82,7 +82,7 @@ fn the_failure_of_a_run_that_was_under_way_is_believed_the_second_time() {
 }
 
 #[test]
-fn after_an_outage_the_time_to_giving_up_begins_anew() {
+fn after_an_outage_the_time_to_giving_up_begins_again() {
     let mut world = World::new();
     world.watch(CheckDefinition { deregister_after: Some(secs(90)), ..ttl("t", secs(3600)) });
     world.run_for(secs(60));

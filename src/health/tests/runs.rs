@@ -183,13 +183,13 @@ fn thresholds_hold_for_a_new_check_which_says_at_once_what_it_found() {
     let mut check = tcp("c");
     (check.thresholds.success_before_passing, check.thresholds.failures_before_critical) = (3, 3);
     world.watch(check);
-    let mut said = Vec::new();
+    let mut text = Vec::new();
     for found in [says(Passing, "ok"), says(Critical, "no"), says(Passing, "ok"), says(Passing, "ok"), says(Passing, "ok")] {
         world.probe("c", found);
-        said.push(world.machine.verdict("c").expect("it is looked after").clone());
+        text.push(world.machine.verdict("c").expect("it is looked after").clone());
     }
     let waits = says(Critical, "not yet success_before_passing times in a row: ok");
-    assert_eq!(said, [waits, says(Critical, "no"), says(Critical, "no"), says(Critical, "no"), says(Passing, "ok")]);
+    assert_eq!(text, [waits, says(Critical, "no"), says(Critical, "no"), says(Critical, "no"), says(Passing, "ok")]);
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn registering_the_same_check_again_and_again_disturbs_no_run() {
 }
 
 #[test]
-fn a_changed_check_is_run_anew_no_later_than_the_old_one() {
+fn a_changed_check_is_run_again_no_later_than_the_old_one() {
     let mut world = World::new();
     world.watch(tcp("c"));
     let run = world.next_run("c");

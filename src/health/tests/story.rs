@@ -34,7 +34,7 @@ fn a_service_works_falls_silent_and_is_given_up() {
     world.run_for(secs(20));
     world.input(HealthInput::Forget("probe".into()));
     world.run_for(secs(80));
-    let told = world.heard.iter().map(|said| told(begin, said)).collect::<Vec<_>>().join("\n") + "\n";
+    let told = world.heard.iter().map(|text| told(begin, text)).collect::<Vec<_>>().join("\n") + "\n";
     let golden = include_str!("story.txt");
     assert!(told == golden, "the story has changed:\n{told}");
 }

@@ -10,11 +10,11 @@ fn a_silent_check_turns_critical_at_exactly_its_ttl() {
     let mut world = World::new();
     world.watch(ttl("t", secs(5)));
     world.run_for(secs(2));
-    let told = world.now;
+    let reported = world.now;
     world.heartbeat("t", Passing, "fine");
     world.run_for(secs(60));
     let text = "TTL expired (last output before timeout follows): fine";
-    assert_eq!(world.changes("t"), [(told, says(Passing, "fine")), (told + secs(5), says(Critical, text))]);
+    assert_eq!(world.changes("t"), [(reported, says(Passing, "fine")), (reported + secs(5), says(Critical, text))]);
 }
 
 #[test]
@@ -32,13 +32,13 @@ fn a_thousand_heartbeats_a_second_say_nothing_and_move_no_timer() {
     let mut world = World::new();
     world.watch(ttl("t", secs(10)));
     world.heartbeat("t", Passing, "fine");
-    let (said, due) = (world.heard.len(), world.machine.poll_timeout());
+    let (message, due) = (world.heard.len(), world.machine.poll_timeout());
     for _ in 0..5000 {
         world.run_for(millis(1));
         world.heartbeat("t", Passing, "fine");
         assert_eq!(world.machine.poll_timeout(), due);
     }
-    assert_eq!(world.heard.len(), said);
+    assert_eq!(world.heard.len(), message);
     let last = world.now;
     world.run_for(secs(30));
     assert_eq!(world.changes("t").last().unwrap().0, last + secs(10), "the last heartbeat counts");
@@ -76,7 +76,7 @@ fn what_is_left_of_a_ttl_can_be_remembered() {
 }
 
 #[test]
-fn a_registration_begins_the_ttl_anew() {
+fn a_registration_begins_the_ttl_again() {
     let mut world = World::new();
     world.watch(ttl("t", secs(5)));
     world.heartbeat("t", Passing, "fine");

@@ -199,7 +199,7 @@ impl ListFollower {
 
 proptest! {
     #[test]
-    fn an_updated_answer_is_the_one_that_is_made_anew(
+    fn an_updated_answer_is_the_one_that_is_made_again(
         commands in vec(prop_oneof![6 => a_catalog_command().prop_map(Command::Catalog), 1 => a_command()], 1..80),
         steps in vec(-2..6_isize, 60),
     ) {

@@ -175,10 +175,10 @@ impl Autopilot {
 /// acknowledges this leader's appends is in its term.
 fn condition(snapshot: &ClusterSnapshot, id: NodeId, server: &ObservedServer, settings: &AutopilotSettings) -> ServerCondition {
     let ours = id == snapshot.ours;
-    let heard = ours || server.contact().is_some_and(|contact| contact <= settings.last_contact_threshold);
+    let received = ours || server.contact().is_some_and(|contact| contact <= settings.last_contact_threshold);
     let matched = server.raft_member.as_ref().and_then(|raft_member| raft_member.matched);
     let follows = ours || matched.is_some_and(|at| snapshot.last_index.saturating_sub(at) <= settings.max_trailing_logs);
-    if server.is_alive() && heard && follows { ServerCondition::Healthy } else { ServerCondition::Unhealthy }
+    if server.is_alive() && received && follows { ServerCondition::Healthy } else { ServerCondition::Unhealthy }
 }
 
 /// Whether the server responds to the leader, which proves it alive whatever gossip says.

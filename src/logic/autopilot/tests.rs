@@ -263,7 +263,7 @@ fn a_server_that_left_is_removed_at_once() {
 }
 
 #[test]
-fn a_machine_that_was_set_up_anew_takes_the_place_of_its_former_self() {
+fn a_machine_that_was_set_up_again_takes_the_place_of_its_former_self() {
     let mut leader = Leader::settled(3);
     leader.dies(3);
     leader.joins(9);
@@ -302,9 +302,9 @@ fn the_report_says_who_is_well_and_how_many_may_fail() {
     let report = leader.autopilot.report(leader.now, &leader.snapshot());
     assert_eq!((report.condition, report.failure_tolerance), (ServerCondition::Unhealthy, 1));
     let health = report.to_health(Timestamp::from_unix_nanos(1_000_000_000_000));
-    let told: Vec<_> = health.servers.iter().map(|s| (s.name.as_str(), s.healthy, s.leader, s.serf_status.as_str())).collect();
-    assert_eq!(told[0], ("s1", true, true, "alive"));
-    assert_eq!(told[4], ("s5", false, false, "failed"));
+    let reported: Vec<_> = health.servers.iter().map(|s| (s.name.as_str(), s.healthy, s.leader, s.serf_status.as_str())).collect();
+    assert_eq!(reported[0], ("s1", true, true, "alive"));
+    assert_eq!(reported[4], ("s5", false, false, "failed"));
     assert_eq!((health.servers[4].stable_since.as_str(), health.servers[4].last_contact.as_str()), ("1970-01-01T00:16:36Z", "30s"));
     let state = report.to_state(Timestamp::default());
     assert_eq!((state.leader.clone(), state.voters.len()), (id(1).to_string(), 5));
@@ -363,9 +363,9 @@ fn any_fate() -> impl Strategy<Value = Fate> {
 }
 
 fn lives(leader: &Leader, n: u128) -> bool {
-    let heard =
+    let received =
         leader.raft_members.get(&n).and_then(|raft_member| raft_member.contact).is_some_and(|contact| contact <= Duration::from_secs(1));
-    n == 1 || (heard && leader.pool.get(&n).is_some_and(|pooled| pooled.status == MemberStatus::Alive))
+    n == 1 || (received && leader.pool.get(&n).is_some_and(|pooled| pooled.status == MemberStatus::Alive))
 }
 
 proptest! {

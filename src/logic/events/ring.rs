@@ -38,8 +38,8 @@ impl EventRing {
     /// Like `of`, but only after the event with ID `last`. If that is no longer buffered, returns all.
     pub fn after<'a>(&'a self, last: Option<u128>, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<UserEvent>> {
         let known = last.and_then(|last| self.events.iter().rposition(|event| event.id == last));
-        let told = known.map_or(0, |at| at + 1);
-        self.events.iter().skip(told).filter(move |event| name.is_none_or(|name| event.name == name))
+        let reported = known.map_or(0, |at| at + 1);
+        self.events.iter().skip(reported).filter(move |event| name.is_none_or(|name| event.name == name))
     }
 
     /// The `X-Consul-Index` of these events: [`index_of`] the newest, or 1 if there is none. It is not monotonic, so a

@@ -124,7 +124,7 @@ fn a_session_ends_at_twice_its_ttl_a_key_and_a_lock_delay_at_once() {
 }
 
 #[test]
-fn what_is_renewed_begins_anew_also_while_a_proof_is_under_way() {
+fn what_is_renewed_begins_again_also_while_a_proof_is_under_way() {
     let mut world = World::new();
     world.set(session(1), millis(10_000));
     world.set(session(2), millis(10_000));
@@ -210,7 +210,7 @@ fn time_in_which_the_process_stood_still_does_not_count() {
 }
 
 #[test]
-fn a_timer_that_was_set_anew_is_not_touched_by_what_was_decided_before() {
+fn a_timer_that_was_set_again_is_not_touched_by_what_was_decided_before() {
     let mut world = World::new();
     let key = Timer::Key(Key::from("k"));
     world.set(key.clone(), millis(1_000));
@@ -268,7 +268,7 @@ fn keys_of_one_entry_are_bounded_in_bytes() {
 }
 
 #[test]
-fn after_a_restore_everything_begins_anew_also_what_was_there_before() {
+fn after_a_restore_everything_begins_again_also_what_was_there_before() {
     let mut world = World::new();
     world.set(session(1), millis(10_000));
     world.set(Timer::LockDelay(SessionId::from_u128(2)), millis(15_000));

@@ -62,7 +62,7 @@ fn a_slow_server_goes_last_and_a_write_needs_a_recent_answer() {
 }
 
 #[test]
-fn second_questions_are_paid_for_by_answers() {
+fn second_queries_are_paid_for_by_answers() {
     let mut routes = routes_to(&[server(21)]);
     assert_eq!((0..1_000).filter(|_| routes.take_hedge("dc2")).count(), 100);
     assert_eq!((0..1_000).filter(|_| !routes.answered(START, "dc2", server(21).addr) && routes.take_hedge("dc2")).count(), 50);

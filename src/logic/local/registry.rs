@@ -177,14 +177,14 @@ impl Local {
                 examine(tree).map_err(|fault| LocalError::InvalidCheck { id: check.id.clone(), fault })?;
             }
         }
-        let most = self.settings.services;
-        if service.is_some_and(|id| !self.view.services.contains_key(id)) && self.view.services.len() >= most {
-            return Err(LocalError::Full(format!("this agent has {most} services, as many as it may")));
+        let max = self.settings.services;
+        if service.is_some_and(|id| !self.view.services.contains_key(id)) && self.view.services.len() >= max {
+            return Err(LocalError::Full(format!("this agent has {max} services, as many as it may")));
         }
         let fresh = checks.iter().filter(|check| !self.view.checks.contains_key(check.id.as_str())).count();
-        let most = self.settings.checks;
-        if self.view.checks.len() + fresh > most {
-            return Err(LocalError::Full(format!("this agent may have {most} checks and has {}", self.view.checks.len())));
+        let max = self.settings.checks;
+        if self.view.checks.len() + fresh > max {
+            return Err(LocalError::Full(format!("this agent may have {max} checks and has {}", self.view.checks.len())));
         }
         Ok(())
     }

@@ -12,9 +12,9 @@ const JITTER_PART: u32 = 16;
 /// 1/16 jitter taken from `chance`.
 pub fn patience(wait: Option<Duration>, default: Duration, longest: Duration, chance: u64) -> Duration {
     let wait = wait.filter(|wait| !wait.is_zero()).unwrap_or(default).min(longest);
-    let most = u64::try_from((wait / JITTER_PART).as_nanos()).unwrap_or(u64::MAX);
+    let max = u64::try_from((wait / JITTER_PART).as_nanos()).unwrap_or(u64::MAX);
     // The high half of the product is uniform in 0..=most.
-    let extra = (u128::from(chance) * (u128::from(most) + 1)) >> 64;
+    let extra = (u128::from(chance) * (u128::from(max) + 1)) >> 64;
     wait + Duration::from_nanos(extra as u64)
 }
 

@@ -70,12 +70,12 @@ fn tagged_addresses(member: &Member) -> BTreeMap<String, String> {
 pub(super) fn service(member: &Member, datacenter: &Datacenter) -> Option<ServiceSpec> {
     let server = PooledServer::of(member, datacenter)?;
     let replica = (server.desired == Suffrage::NonVoter).to_string();
-    let (lowest, highest, usual) = SERF_PROTOCOL;
+    let (lowest, highest, default) = SERF_PROTOCOL;
     let meta = [
         ("non_voter", replica.clone()),
         ("raft_version", member.tag("raft_vsn").unwrap_or("0").to_owned()),
         ("read_replica", replica),
-        (OWN_MARK, usual.to_string()),
+        (OWN_MARK, default.to_string()),
         ("serf_protocol_max", highest.to_string()),
         ("serf_protocol_min", lowest.to_string()),
         ("version", server.version),

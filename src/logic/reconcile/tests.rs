@@ -170,12 +170,12 @@ fn an_address_that_changed_is_followed() {
 #[test]
 fn a_new_row_has_the_address_for_other_datacenters_that_the_member_tells() {
     let mut leader = Leader::new();
-    let told = tagged(member("web", 2, MemberStatus::Alive), &[(super::WAN_ADDR_TAG, "198.51.100.7")]);
-    assert_eq!(leader.hear(EventKind::Updated, told.clone()), 1);
+    let reported = tagged(member("web", 2, MemberStatus::Alive), &[(super::WAN_ADDR_TAG, "198.51.100.7")]);
+    assert_eq!(leader.hear(EventKind::Updated, reported.clone()), 1);
     let spec = leader.state.nodes().get("web").unwrap().spec.clone();
     let addresses = ["lan", "lan_ipv4", "wan", "wan_ipv4"].map(|tag| spec.tagged_addresses[tag].as_str());
     assert_eq!(addresses, ["10.0.0.2", "10.0.0.2", "198.51.100.7", "198.51.100.7"]);
-    assert_eq!(leader.hear(EventKind::Updated, told), 0);
+    assert_eq!(leader.hear(EventKind::Updated, reported), 0);
 }
 
 fn tagged(mut member: Member, more: &[(&str, &str)]) -> Member {

@@ -142,8 +142,8 @@ impl PlanBasis<'_> {
                 }
                 changes.push(RegistrationChange::Register(Box::new(service.definition.clone())));
             }
-            let told = own.get(id).and_then(|has| has.docker_says.as_ref());
-            if let Some(says) = service.docker_says.as_ref().filter(|says| is_change(told, says)) {
+            let reported = own.get(id).and_then(|has| has.docker_says.as_ref());
+            if let Some(says) = service.docker_says.as_ref().filter(|says| is_change(reported, says)) {
                 changes.push(RegistrationChange::Report { service: id.clone(), says: says.clone() });
             }
         }
@@ -200,8 +200,9 @@ impl PlanBasis<'_> {
 }
 
 /// Whether to report `says`. Output changes of a passing check are skipped, since they come with every probe.
-fn is_change(told: Option<&CheckResult>, says: &CheckResult) -> bool {
-    told.is_none_or(|told| told.status != says.status || (says.status != CheckStatus::Passing && told.output != says.output))
+fn is_change(reported: Option<&CheckResult>, says: &CheckResult) -> bool {
+    reported
+        .is_none_or(|reported| reported.status != says.status || (says.status != CheckStatus::Passing && reported.output != says.output))
 }
 
 fn short(container: &str) -> &str {

@@ -190,8 +190,8 @@ fn own_address<'a>(container: &'a Container, network: Option<&'a Container>, wan
         mode => mode,
     };
     let named = [wanted, Some(mode)].into_iter().flatten().find_map(|name| at.networks.get(name).and_then(address));
-    let usual = Some(at.ip_address.as_str()).filter(|ip| !ip.is_empty());
-    named.or(usual).or_else(|| at.networks.values().find_map(address))
+    let default = Some(at.ip_address.as_str()).filter(|ip| !ip.is_empty());
+    named.or(default).or_else(|| at.networks.values().find_map(address))
 }
 
 /// Service metadata: unrecognized variables, plus Compose and Swarm labels.

@@ -67,7 +67,7 @@ fn a_change_of_a_large_view_visits_few_rows_at_both_ends() {
 }
 
 #[test]
-fn a_large_view_is_filtered_anew_when_the_rights_of_its_token_change() {
+fn a_large_view_is_filtered_again_when_the_rights_of_its_token_change() {
     struct Fixed(Rights);
     impl AccessContext for Fixed {
         fn rights_of(&self, _: &State, _: &Secret) -> Result<Rights, Denial> {

@@ -159,8 +159,8 @@ impl Maker {
 }
 
 macro_rules! leaves {
-    ($($question:ident => $answer:ident($make:expr);)*) => {$(
-        fn $question<V: Visitor<'de>>(self, visitor: V) -> Made<V::Value> {
+    ($($query:ident => $answer:ident($make:expr);)*) => {$(
+        fn $query<V: Visitor<'de>>(self, visitor: V) -> Made<V::Value> {
             let make = $make;
             visitor.$answer(make(self.leaf()))
         }

@@ -53,8 +53,8 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         async move {
             let guess = peer.matching().guess(&append, peer.shared_entry(append.vote.leader_id.term));
             if guess.is_some() {
-                let question = AppendEntriesRequest { prev_log_id: guess, entries: Vec::new(), ..append };
-                Box::pin(peer.exchange(question, AppendStep::Send, false)).await?;
+                let query = AppendEntriesRequest { prev_log_id: guess, entries: Vec::new(), ..append };
+                Box::pin(peer.exchange(query, AppendStep::Send, false)).await?;
                 peer.matching().guessed();
             }
             let step = peer.matching().step(&mut append);

@@ -64,8 +64,8 @@ fn what_is_wrong_with_a_file_is_named() {
         (format!("[{one}, {}]", one.replace("1.1:", "1.2:")), "00000001 is listed twice"),
         (" ".repeat(70_000), "may have 65536"),
     ] {
-        let said = SurvivorList::parse(text.as_bytes()).unwrap_err();
-        assert!(said.contains(why), "{said}");
+        let message = SurvivorList::parse(text.as_bytes()).unwrap_err();
+        assert!(message.contains(why), "{message}");
     }
     assert!(list(&[1, 2]).is_voter(NodeId::from(3)).unwrap_err().contains("must list this server"));
     assert!(recovered::<Tokio>(&log_until(5, 900), &list(&[1, 8])).unwrap_err().contains("(s7); new servers join afterwards"));

@@ -177,7 +177,7 @@ impl Cluster {
 
     async fn start_on(&mut self, n: u64, folder: TestDirectory, log: MemoryLog) {
         let (space, fatal) = (Arc::new(Mutex::new(DiskSpace::Enough)), Arc::new(Mutex::new(Vec::new())));
-        let (gauge, heard) = (space.clone(), fatal.clone());
+        let (gauge, received) = (space.clone(), fatal.clone());
         let setup = LogSetup {
             id: NodeId::from(n),
             tuning: self.tuning.clone(),
@@ -185,7 +185,7 @@ impl Cluster {
             log: log.clone(),
             peers: self.network.wire(n),
             space: Arc::new(move || *gauge.lock().unwrap()),
-            on_fatal: Arc::new(move |why: &str| heard.lock().unwrap().push(why.to_owned())),
+            on_fatal: Arc::new(move |why: &str| received.lock().unwrap().push(why.to_owned())),
         };
         let raft = Raft::<Tokio>::open(setup).await.unwrap();
         self.network.wires().servers.insert(addr(n), raft.clone());

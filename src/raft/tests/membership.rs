@@ -50,12 +50,12 @@ fn a_leader_who_was_alone_sends_heartbeats_as_soon_as_there_is_somebody_to_hear_
         cluster.settle().await;
         // Nothing is written any more, so further appends are heartbeats.
         let before = cluster.network.count(method::APPEND);
-        let heard = async {
+        let received = async {
             while cluster.network.count(method::APPEND) < before + 5 {
                 sleep::<Tokio>(tuning().heartbeat()).await;
             }
         };
-        timeout::<Tokio, _>(SOON, heard).await.expect("heartbeats");
+        timeout::<Tokio, _>(SOON, received).await.expect("heartbeats");
     });
 }
 

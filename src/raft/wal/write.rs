@@ -161,8 +161,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             let end = now[fitting - 1].end;
             let rest = if later.is_empty() { Vec::new() } else { self.buffer.split_off(end - start) };
             let now: Vec<RecordDraft> = now.iter().map(|draft| RecordDraft { end: draft.end - start, ..*draft }).collect();
-            let told = if later.is_empty() { done.take() } else { None };
-            self.write_here(&now, told).await?;
+            let reported = if later.is_empty() { done.take() } else { None };
+            self.write_here(&now, reported).await?;
             if !later.is_empty() {
                 self.buffer = rest;
             }

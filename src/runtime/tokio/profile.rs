@@ -18,8 +18,8 @@ const UNSEEN: &str = "[libc and kernel]";
 const UNNAMED: &str = "[no symbols]";
 
 pub(super) async fn sample(length: Duration, enough: impl Future<Output = ()>) -> io::Result<CpuSamples> {
-    let (finish, told) = mpsc::channel();
-    let mut sampling = pin!(Tokio::spawn_blocking(move || sample_until(length, &told)));
+    let (finish, reported) = mpsc::channel();
+    let mut sampling = pin!(Tokio::spawn_blocking(move || sample_until(length, &reported)));
     tokio::select! {
         biased;
         sampled = &mut sampling => return sampled?,
@@ -28,10 +28,10 @@ pub(super) async fn sample(length: Duration, enough: impl Future<Output = ()>) -
     sampling.await?
 }
 
-fn sample_until(length: Duration, told: &Receiver<()>) -> io::Result<CpuSamples> {
+fn sample_until(length: Duration, reported: &Receiver<()>) -> io::Result<CpuSamples> {
     let profiler = pprof::ProfilerGuardBuilder::default().frequency(RATE.into()).blocklist(&NOT_UNWOUND).build().map_err(explained)?;
     let (began, cpu_before) = (Tokio::now(), cpu_time());
-    if told.recv_timeout(length) == Err(RecvTimeoutError::Disconnected) {
+    if reported.recv_timeout(length) == Err(RecvTimeoutError::Disconnected) {
         return Err(io::Error::other("nobody waits for the profile"));
     }
     let (length, cpu) = (Tokio::now().since(began), cpu_time().saturating_sub(cpu_before));

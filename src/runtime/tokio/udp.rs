@@ -38,11 +38,11 @@ pub(super) fn bind_shared(addr: SocketAddr, most: usize) -> io::Result<Vec<tokio
 /// The host's addresses that the wildcard `all` covers, except those that need an interface scope.
 fn addresses(all: IpAddr) -> BTreeSet<IpAddr> {
     let ips = if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(|interface| interface.ip());
-    let said = |ip: &IpAddr| match ip {
+    let text = |ip: &IpAddr| match ip {
         IpAddr::V4(_) => true,
         IpAddr::V6(ip) => all.is_ipv6() && !ip.is_unicast_link_local(),
     };
-    ips.filter(said).take(MAX_ADDRESSES).collect()
+    ips.filter(text).take(MAX_ADDRESSES).collect()
 }
 
 /// A socket with `SO_REUSEPORT` (Linux 3.9), so that the kernel spreads senders over several.
@@ -105,8 +105,8 @@ mod tests {
                 let caller = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("binds");
                 caller.connect((ip, port)).await.expect("this machine has it");
                 caller.send(b"?").await.expect("sent");
-                let heard = timeout::<Tokio, _>(Duration::from_secs(10), caller.recv(&mut [0; 8])).await;
-                assert_eq!(heard.unwrap_or_else(|_| panic!("no answer from {ip}")).expect("received"), 1);
+                let received = timeout::<Tokio, _>(Duration::from_secs(10), caller.recv(&mut [0; 8])).await;
+                assert_eq!(received.unwrap_or_else(|_| panic!("no answer from {ip}")).expect("received"), 1);
             }
         });
     }

@@ -41,9 +41,9 @@ fn grant(path: &Path, access: &SocketAccess) -> io::Result<()> {
     let user = access.user.as_deref().map(|name| number_of("unix_sockets.user", name, "/etc/passwd")).transpose()?;
     let group = access.group.as_deref().map(|name| number_of("unix_sockets.group", name, "/etc/group")).transpose()?;
     if user.is_some() || group.is_some() {
-        let told =
+        let reported =
             |error: io::Error| io::Error::new(error.kind(), format!("it cannot be given to the user and group of unix_sockets: {error}"));
-        chown(path, user, group).map_err(told)?;
+        chown(path, user, group).map_err(reported)?;
     }
     access.mode.map_or(Ok(()), |mode| fs::set_permissions(path, Permissions::from_mode(mode)))
 }

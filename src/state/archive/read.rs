@@ -64,15 +64,15 @@ impl<R: Read> ArchiveReader<R> {
         &self.meta
     }
 
-    /// The next bytes of the state, up to `most`. `None` at the end, once verification has passed.
+    /// The next bytes of the state, up to `max`. `None` at the end, once verification has passed.
     ///
     /// # Errors
     /// If the archive is corrupt. Earlier pieces must then be discarded.
-    pub fn piece(&mut self, most: usize) -> Result<Option<Vec<u8>>, ArchiveError> {
+    pub fn piece(&mut self, max: usize) -> Result<Option<Vec<u8>>, ArchiveError> {
         if self.left == 0 {
             return self.check_end().map(|()| None);
         }
-        let mut piece = vec![0; usize::try_from(self.left).unwrap_or(most).min(most)];
+        let mut piece = vec![0; usize::try_from(self.left).unwrap_or(max).min(max)];
         fill(&mut self.plain, &mut piece)?;
         self.sum.update(&piece);
         self.left -= piece.len() as u64;

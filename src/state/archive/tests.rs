@@ -25,11 +25,11 @@ fn archive(state: &State) -> Vec<u8> {
     bytes
 }
 
-fn read(bytes: &[u8], most: usize) -> Result<Vec<u8>, ArchiveError> {
+fn read(bytes: &[u8], max: usize) -> Result<Vec<u8>, ArchiveError> {
     let mut reader = ArchiveReader::open(bytes)?;
     let mut state = Vec::new();
-    while let Some(piece) = reader.piece(most)? {
-        assert!(piece.len() <= most);
+    while let Some(piece) = reader.piece(max)? {
+        assert!(piece.len() <= max);
         state.extend(piece);
     }
     Ok(state)

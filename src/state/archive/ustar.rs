@@ -51,10 +51,10 @@ pub(super) fn parse(block: &[u8; BLOCK]) -> Result<Option<Header>, &'static str>
     if block.iter().all(|byte| *byte == 0) {
         return Ok(None);
     }
-    let said = octal(&block[148..156]).ok_or("a header without a checksum")?;
+    let message = octal(&block[148..156]).ok_or("a header without a checksum")?;
     let blank = |at: usize| (148..156).contains(&at);
     let sum: u64 = block.iter().enumerate().map(|(at, byte)| if blank(at) { 32 } else { u64::from(*byte) }).sum();
-    if said != sum {
+    if message != sum {
         return Err("a header whose checksum is wrong");
     }
     if !matches!(block[156], b'0' | 0) {

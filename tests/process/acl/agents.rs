@@ -105,9 +105,9 @@ fn each_registration_reaches_the_catalog_with_the_token_that_may_write_it() {
 #[test]
 fn a_watch_sees_what_its_token_sees() {
     let site = Site::new("acl-watch");
-    let (server, told) = (server(&site, &[]), site.folder.join("told"));
+    let (server, reported) = (server(&site, &[]), site.folder.join("told"));
     let token = server.token(r#"key "open-key" { policy = "read" } event "open-event" { policy = "read" }"#).secret;
-    let rest = format!(r#"token = "{token}" args = ["sh", "-c", "cat >> {}"]"#, told.display());
+    let rest = format!(r#"token = "{token}" args = ["sh", "-c", "cat >> {}"]"#, reported.display());
     let client = client(
         &site,
         2,
@@ -116,7 +116,7 @@ fn a_watch_sees_what_its_token_sees() {
     for path in ["kv/other", "event/fire/other", "kv/open-key", "event/fire/open-event"] {
         client.must(ROOT, &format!("PUT /v1/{path}"), &Value::Null);
     }
-    let was_told = |name| fs::read_to_string(&told).is_ok_and(|all| all.contains(name));
+    let was_told = |name| fs::read_to_string(&reported).is_ok_and(|all| all.contains(name));
     client.until("both handlers have run", || was_told("open-key") && was_told("open-event"));
     assert!(!was_told("other"));
 }

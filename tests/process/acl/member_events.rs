@@ -6,7 +6,7 @@ use std::fs;
 #[test]
 fn added_handlers_hear_only_what_is_new_visible_and_meant_for_them() {
     let site = Site::new("member-events");
-    let (heard, config) = (site.folder.join("heard"), site.folder.join("watch.hcl"));
+    let (received, config) = (site.folder.join("heard"), site.folder.join("watch.hcl"));
     fs::write(&config, "member_tags { role = \"db\" }").unwrap();
     let server = server(&site, &[&format!("-config-file={}", config.display())]);
     let token =
@@ -14,12 +14,12 @@ fn added_handlers_hear_only_what_is_new_visible_and_meant_for_them() {
     server.prints(ROOT, "event -name=deploy old", &[]);
     server.until("the event is there", || server.has("/v1/event/list", "deploy"));
     assert_eq!(server.prints(ROOT, "tags -set role=lb", &[]), "role=lb\n");
-    let handler = format!("echo $SERF_SELF_ROLE $SERF_EVENT $(cut -f1,3) >> '{}'", heard.display());
+    let handler = format!("echo $SERF_SELF_ROLE $SERF_EVENT $(cut -f1,3) >> '{}'", received.display());
     let watches =
         ["member", "event"].map(|kind| format!("{{ type = {kind:?}, handler_type = \"serf\", handler = {handler:?}, token = {token:?} }}"));
     fs::write(&config, format!("member_tags {{ role = \"db\" }}\nwatches = [{}]", watches.join(","))).unwrap();
     server.prints(ROOT, "reload", &[]);
-    let (lines, mut wanted) = (|| fs::read_to_string(&heard).unwrap_or_default(), String::new());
+    let (lines, mut wanted) = (|| fs::read_to_string(&received).unwrap_or_default(), String::new());
     let mut expect = |line: &str| {
         wanted += &format!("lb {line}\n");
         server.until(line, || lines().len() >= wanted.len());

@@ -88,10 +88,10 @@ impl Agent {
     /// The response code of a DNS query, and whether it has an answer.
     fn resolves(&self, name: &str, kind: u8) -> (u8, bool) {
         let labels = name.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes()));
-        let question: Vec<u8> = [0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0].into_iter().chain(labels).chain([0, 0, kind, 0, 1]).collect();
+        let query: Vec<u8> = [0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0].into_iter().chain(labels).chain([0, 0, kind, 0, 1]).collect();
         let (socket, mut answer) = (std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket"), [0; 512]);
         socket.set_read_timeout(Some(LONG)).expect("set");
-        socket.send_to(&question, (self.address.as_str(), 8600)).expect("sent");
+        socket.send_to(&query, (self.address.as_str(), 8600)).expect("sent");
         socket.recv(&mut answer).expect("an answer");
         (answer[3] & 0xf, answer[7] > 0)
     }

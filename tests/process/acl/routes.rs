@@ -142,14 +142,14 @@ fn servers_authorize_the_calls_of_an_agent_that_checks_nothing() {
 }
 
 #[test]
-fn every_kind_of_dns_question_needs_its_permissions() {
+fn every_kind_of_dns_query_needs_its_permissions() {
     const SERVFAIL: u8 = 2;
     let site = Site::new("acl-dns");
     let agents = [server(&site, &[]), client(&site, 2, &[CLOSED])];
     fill(&agents[0]);
     let (node, service) = (rule(Resource::Node, "read"), rule(Resource::Service, "read"));
     let (a, ns, ptr, srv) = (1, 2, 12, 33);
-    let questions = [
+    let queries = [
         ("x.node.consul", a, vec![&node]),
         ("8.0.0.127.in-addr.arpa", ptr, vec![&node]),
         ("_services._dns-sd._udp.consul", ptr, vec![&service]),
@@ -161,7 +161,7 @@ fn every_kind_of_dns_question_needs_its_permissions() {
     for agent in &agents {
         for rules in [format!("{node}{service}"), node.clone(), service.clone(), String::new()] {
             agent.must(ROOT, "PUT /v1/agent/token/dns", &json!({"Token": agent.token(&rules).secret}));
-            for (name, kind, needs) in &questions {
+            for (name, kind, needs) in &queries {
                 assert_eq!(agent.resolves(name, *kind).1, needs.iter().all(|rule| rules.contains(*rule)), "{name} with {rules}");
             }
         }

@@ -39,8 +39,8 @@ fn syslog_hears_the_lines_with_facility_and_severity() {
     let _agent = serving(&site, &hcl);
     daemon.set_read_timeout(Some(LONG)).expect("a timeout");
     let mut datagram = [0; 1_024];
-    let heard = daemon.recv(&mut datagram).map(|length| text(&datagram[..length])).expect("a line");
-    assert!(heard.starts_with("<28>muster[") && heard.ends_with("has no effect in this release key=\"ui\"\n"), "{heard}");
+    let received = daemon.recv(&mut datagram).map(|length| text(&datagram[..length])).expect("a line");
+    assert!(received.starts_with("<28>muster[") && received.ends_with("has no effect in this release key=\"ui\"\n"), "{received}");
     fs::remove_file(path).expect("removed");
 }
 

@@ -68,8 +68,8 @@ fn new_connections_meet_the_limits_of_a_sighup() {
         agent.wait_until("the second connection is turned away", || {
             let mut both = [(); 2].map(|()| TcpStream::connect((agent.address.as_str(), port)).expect("it listens"));
             both[1].set_read_timeout(Some(Duration::from_secs(2))).expect("a timeout");
-            let mut told = Vec::new();
-            both[1].read_to_end(&mut told).is_ok() && text(&told).contains("oo many connections")
+            let mut reported = Vec::new();
+            both[1].read_to_end(&mut reported).is_ok() && text(&reported).contains("oo many connections")
         });
     }
 }

@@ -55,8 +55,8 @@ fn wrong(site: &Site, is_right: impl Fn(&str, Option<i32>, &str) -> bool) -> Vec
     let before = files();
     let judged = EXAMPLES.iter().filter_map(|example| {
         let output = typed(site, &example.line, Stdio::null());
-        let (code, said) = (output.status.code(), text(&output.stderr));
-        (!is_right(&example.name, code, &said)).then(|| format!("{}: {code:?} {said}", example.line))
+        let (code, message) = (output.status.code(), text(&output.stderr));
+        (!is_right(&example.name, code, &message)).then(|| format!("{}: {code:?} {message}", example.line))
     });
     let judged = judged.collect();
     assert_eq!(files(), before);
@@ -67,9 +67,9 @@ fn wrong(site: &Site, is_right: impl Fn(&str, Option<i32>, &str) -> bool) -> Vec
 fn an_agent_that_is_not_there_is_named_with_how_to_name_another() {
     let site = furnished("unreachable");
     let address = format!("http://{}:8500", site.address(1));
-    let wrong = wrong(&site, |name, code, said| match name {
+    let wrong = wrong(&site, |name, code, message| match name {
         "acl translate-rules" => code == Some(0),
-        _ => code == Some(1) && said.contains(&address) && said.contains("give -http-addr or CONSUL_HTTP_ADDR"),
+        _ => code == Some(1) && message.contains(&address) && message.contains("give -http-addr or CONSUL_HTTP_ADDR"),
     });
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
@@ -78,16 +78,16 @@ fn an_agent_that_is_not_there_is_named_with_how_to_name_another() {
 fn a_refusal_names_the_permission_and_how_to_give_a_token() {
     let site = furnished("refused");
     let _server = lone_server(&site, &[CLOSED, r#"-hcl=service { name = "web" }"#]);
-    let wrong = wrong(&site, |name, code, said| match name {
+    let wrong = wrong(&site, |name, code, message| match name {
         // These need no permission, or omit what the token may not see.
         "acl translate-rules" | "catalog datacenters" | "kv export" | "services lint" => code == Some(0),
-        "catalog nodes" | "catalog services" => code == Some(0) && said.contains("check the token"),
-        "members" => code == Some(2) && said.contains("node:read"),
-        "rtt" | "services history" => code == Some(1) && said.contains("node:read"),
-        "watch" => code == Some(1) && said.contains("Error executing handler"),
+        "catalog nodes" | "catalog services" => code == Some(0) && message.contains("check the token"),
+        "members" => code == Some(2) && message.contains("node:read"),
+        "rtt" | "services history" => code == Some(1) && message.contains("node:read"),
+        "watch" => code == Some(1) && message.contains("Error executing handler"),
         // No permission would help.
-        "acl bootstrap" | "login" | "logout" => code == Some(1) && said.contains("403"),
-        _ => code == Some(1) && said.contains("lacks permission '") && said.contains("CONSUL_HTTP_TOKEN"),
+        "acl bootstrap" | "login" | "logout" => code == Some(1) && message.contains("403"),
+        _ => code == Some(1) && message.contains("lacks permission '") && message.contains("CONSUL_HTTP_TOKEN"),
     });
     assert!(wrong.is_empty(), "{wrong:#?}");
 }

@@ -50,8 +50,8 @@ fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing()
     machines.run("s1", &listed(&[2]));
     let agent = machines.agent("s1");
     let refused = crate::process::muster().arg("agent").args(&agent.flags).output().expect("the binary runs");
-    let said = text(&refused.stdout) + &text(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && said.contains("raft/peers.json: it must list this server"), "{said}");
+    let message = text(&refused.stdout) + &text(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && message.contains("raft/peers.json: it must list this server"), "{message}");
     // The first file names a server that does not come, and is corrected.
     machines.run("s1", &listed(&[1, 2, 3]));
     machines.run("s1", "sudo systemctl start muster");

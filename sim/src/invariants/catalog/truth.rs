@@ -117,8 +117,8 @@ impl<'a> GroundTruth<'a> {
         update.sort_unstable();
         let mut bad = Vec::new();
         let mut last = 0;
-        for (n, (_, heard)) in update.iter().enumerate() {
-            last = last.max(*heard);
+        for (n, (_, received)) in update.iter().enumerate() {
+            last = last.max(*received);
             let to = update.get(n + 1).map_or(self.seen.end, |(invoked, _)| *invoked);
             bad.push(self.bad(last, to, "it was silent".to_owned()));
         }
@@ -155,20 +155,20 @@ impl<'a> GroundTruth<'a> {
     fn heartbeat_reason(&self, at: Nanos) -> Option<String> {
         let Probe::Ttl(ttl) = self.instance.probe else { return None };
         let ttl = ttl.as_nanos() as Nanos;
-        let said =
+        let text =
             self.heartbeats().find(|beat| beat.status != CheckStatus::Passing && beat.invoked <= at && beat.over + SPREAD + ttl >= at);
-        if let Some(beat) = said {
+        if let Some(beat) = text {
             return Some(format!("it said {}", beat.status));
         }
-        let heard = self.heartbeats().filter(|beat| beat.status == CheckStatus::Passing && beat.outcome == Outcome::Ok(()));
-        let mut heard: Vec<&Heartbeat> = heard.collect();
-        heard.sort_by_key(|beat| beat.invoked);
+        let received = self.heartbeats().filter(|beat| beat.status == CheckStatus::Passing && beat.outcome == Outcome::Ok(()));
+        let mut received: Vec<&Heartbeat> = received.collect();
+        received.sort_by_key(|beat| beat.invoked);
         let gap = |n: usize, beat: &Heartbeat| {
-            let ends = heard.get(n + 1).map_or(Nanos::MAX, |next| next.over);
+            let ends = received.get(n + 1).map_or(Nanos::MAX, |next| next.over);
             let expires = beat.invoked + at_least(ttl);
             expires <= ends && expires <= at && ends.saturating_add(SPREAD) >= at
         };
-        let silent = heard.is_empty() || heard.iter().enumerate().any(|(n, beat)| gap(n, beat));
+        let silent = received.is_empty() || received.iter().enumerate().any(|(n, beat)| gap(n, beat));
         silent.then(|| "it was silent".to_owned())
     }
 

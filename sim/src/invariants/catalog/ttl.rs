@@ -54,10 +54,10 @@ fn early(
     if truth.orders().any(|order| anew(order) && order.done.is_none_or(|done| done >= before.at)) {
         return None;
     }
-    let heard = truth
+    let received = truth
         .heartbeats()
         .filter(|beat| beat.outcome == Outcome::Ok(()) && beat.over <= after.at && beat.invoked >= before.at.min(after.at));
-    let last = heard.map(|beat| beat.invoked).chain((!resumed).then_some(before.at)).max()?;
+    let last = received.map(|beat| beat.invoked).chain((!resumed).then_some(before.at)).max()?;
     (after.at < last + at_least(ttl.as_nanos() as Nanos)).then(|| {
         let message = format!(
             "the TTL of {} on {} expired {} ms after a heartbeat, not {} ms",

@@ -48,8 +48,8 @@ fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Vi
 fn late(seen: &LockObservations, created: &Created, ended: Option<&Ended>) -> Option<Violation> {
     let signs = seen.renewals.iter().filter(|renewal| renewal.session == created.session).map(|renewal| renewal.over);
     let at = ended.map_or(seen.end, |ended| ended.at);
-    let heard = signs.max().unwrap_or(created.invoked + ELECTION);
-    let due = heard.max(undisturbed_from(seen, at)).saturating_add(at_most(life(created)) + LATE);
+    let received = signs.max().unwrap_or(created.invoked + ELECTION);
+    let due = received.max(undisturbed_from(seen, at)).saturating_add(at_most(life(created)) + LATE);
     (at > due).then(|| {
         let message = format!("session {} with a TTL of {:?} has not expired, although nobody renews it", created.session, created.ttl);
         Violation { id: "L4-not-late", message, at: due }

@@ -52,10 +52,10 @@ fn late(seen: &LockObservations, life: &Life, written: &KeyRefresh, refreshed: &
         Some((_, LifeEnd::Otherwise)) => return None,
         None => seen.end,
     };
-    let heard = refreshed.iter().map(|sign| sign.over).max().unwrap_or(0).max(life.at);
-    let due = heard.max(undisturbed_from(seen, at)).saturating_add(at_most(written.ttl.as_nanos() as Nanos) + LATE);
+    let received = refreshed.iter().map(|sign| sign.over).max().unwrap_or(0).max(life.at);
+    let due = received.max(undisturbed_from(seen, at)).saturating_add(at_most(written.ttl.as_nanos() as Nanos) + LATE);
     (at > due).then(|| {
-        let message = format!("{:?} of {} was heard of at {heard} and is there after {due}", life.key, life.value);
+        let message = format!("{:?} of {} was heard of at {received} and is there after {due}", life.key, life.value);
         Violation { id: "L7-key-not-late", message, at: due }
     })
 }

@@ -65,10 +65,10 @@ fn peace(world: &mut GossipWorld) -> f64 {
     let began = world.now();
     world.input(7, GossipInput::Fire { event: event(1) });
     world.run_for(Duration::from_secs(3));
-    let heard: BTreeSet<usize> = world.fired.iter().map(|fired| fired.by).collect();
+    let received: BTreeSet<usize> = world.fired.iter().map(|fired| fired.by).collect();
     let last = world.fired.iter().map(|fired| fired.at).max().unwrap_or(Instant::ZERO);
     world.fired.clear();
-    if heard.len() == MEMBERS { last.since(began).as_secs_f64() * 1000.0 } else { f64::INFINITY }
+    if received.len() == MEMBERS { last.since(began).as_secs_f64() * 1000.0 } else { f64::INFINITY }
 }
 
 /// Fires events all over the pool under faults.
@@ -106,17 +106,17 @@ fn newcomer(world: &mut GossipWorld) -> usize {
 /// again, and that it still misses.
 fn returner(world: &mut GossipWorld) -> (usize, usize) {
     let returner = MEMBERS - 2;
-    let told = world.fired.iter().filter(|fired| fired.by == returner).map(|fired| fired.event.at).max().unwrap_or(0);
+    let reported = world.fired.iter().filter(|fired| fired.by == returner).map(|fired| fired.event.at).max().unwrap_or(0);
     world.kill(returner);
     let meanwhile = [event(1000), event(1001)];
     for fired in &meanwhile {
         world.input(9, GossipInput::Fire { event: fired.clone() });
         world.run_for(Duration::from_secs(10));
     }
-    world.come_back(returner, told);
-    let heard = heard_after_joining(world, returner);
-    let missed = meanwhile.iter().filter(|fired| !heard.contains(&fired.id)).count();
-    (heard.len() + missed - meanwhile.len(), missed)
+    world.come_back(returner, reported);
+    let received = heard_after_joining(world, returner);
+    let missed = meanwhile.iter().filter(|fired| !received.contains(&fired.id)).count();
+    (received.len() + missed - meanwhile.len(), missed)
 }
 
 /// The events that a member which joins now receives within two minutes.
@@ -131,9 +131,9 @@ fn check(samples: &[GossipSample]) -> Verdict {
     let sum = |column: usize| samples.iter().map(|sample| sample.values[column]).sum::<f64>();
     let last = percentile(samples.iter().map(|sample| sample.values[0]), 1.0);
     let median = percentile(samples.iter().map(|sample| sample.values[0]), 0.5);
-    let heard = samples.len() * MEMBERS * STORM as usize;
+    let received = samples.len() * MEMBERS * STORM as usize;
     let summary = format!(
-        "last member p50 {median:.0} ms, slowest {last:.0} ms; of {heard} hearings {} missed, {} twice, {} out of order ({} of one origin); {} breaks \
+        "last member p50 {median:.0} ms, slowest {last:.0} ms; of {received} hearings {} missed, {} twice, {} out of order ({} of one origin); {} breaks \
          of time, {} told early, {} sought, {} replayed, {} not caught up with",
         sum(1),
         sum(2),

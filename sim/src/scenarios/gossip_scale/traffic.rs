@@ -31,6 +31,6 @@ pub(super) fn bytes_per_second(seed: u64, members: usize) -> f64 {
 
 fn check(samples: &[GossipSample]) -> Verdict {
     let ratio = |p| percentile(samples.iter().map(|sample| sample.values[2]), p);
-    let (least, most) = (ratio(0.0), ratio(1.0));
-    Verdict { summary: format!("ratio {least:.2} to {most:.2} over {} runs", samples.len()), reached: least >= 0.8 && most <= 1.2 }
+    let (least, max) = (ratio(0.0), ratio(1.0));
+    Verdict { summary: format!("ratio {least:.2} to {max:.2} over {} runs", samples.len()), reached: least >= 0.8 && max <= 1.2 }
 }

@@ -84,8 +84,8 @@ impl Beacon {
         let value = if self.rng.chance(500_000) { self.value() } else { "for good".to_owned() };
         if self.connection.ask(Method::PUT, &path, value.into(), TIMEOUT).await.is_ok() {
             sleep::<Sim>(self.ttl + Duration::from_secs(2)).await;
-            let anew = Bytes::from_static(b"anew");
-            drop(self.connection.ask(Method::PUT, &format!("{path}?cas=0"), anew, TIMEOUT).await);
+            let fresh = Bytes::from_static(b"anew");
+            drop(self.connection.ask(Method::PUT, &format!("{path}?cas=0"), fresh, TIMEOUT).await);
         }
         drop(self.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await);
     }

@@ -31,10 +31,10 @@ async fn simulate() -> Result<u64, String> {
         // The list is in memory, so it has only the events that this process received.
         let list = insist(victim, Method::GET, "/v1/event/list", &Value::Null).await?;
         let events = list.as_array().map_or(&[][..], Vec::as_slice);
-        let mut heard: Vec<&str> = events.iter().filter_map(|event| event["Name"].as_str()).collect();
-        heard.sort_unstable();
-        if heard != fired {
-            return Err(format!("since its start {victim} received {}, and new are {}", heard.join(", "), fired.join(", ")));
+        let mut received: Vec<&str> = events.iter().filter_map(|event| event["Name"].as_str()).collect();
+        received.sort_unstable();
+        if received != fired {
+            return Err(format!("since its start {victim} received {}, and new are {}", received.join(", "), fired.join(", ")));
         }
         let times = events.iter().map(|event| event["LTime"].as_u64().unwrap_or(0));
         if let Some(time) = times.clone().find(|time| *time <= latest) {

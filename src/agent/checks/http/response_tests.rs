@@ -50,7 +50,7 @@ fn status_and_reason_are_kept_as_they_are() {
 
 #[test]
 fn what_is_no_answer_is_refused_in_gos_words() {
-    for (text, said) in [
+    for (text, message) in [
         ("SSH-2.0-OpenSSH\r\n", "net/http: HTTP/1.x transport connection broken: malformed HTTP response \"SSH-2.0-OpenSSH\""),
         ("HTTP/1.1 2000 OK\r\n\r\n", "net/http: HTTP/1.x transport connection broken: malformed HTTP status code \"2000\""),
         ("HTTP/1.1\r\n\r\n", "net/http: HTTP/1.x transport connection broken: malformed HTTP response \"HTTP/1.1\""),
@@ -68,7 +68,7 @@ fn what_is_no_answer_is_refused_in_gos_words() {
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n11111111111111111\r\n", "malformed chunked encoding"),
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nab", "malformed chunked encoding"),
     ] {
-        assert_eq!(whole(text).2.map_err(|refused| refused.to_string()), Err(said.to_owned()), "{text}");
+        assert_eq!(whole(text).2.map_err(|refused| refused.to_string()), Err(message.to_owned()), "{text}");
     }
     assert!(whole("HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 3\r\n\r\nok").2.is_err());
 }

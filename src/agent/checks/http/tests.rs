@@ -92,16 +92,16 @@ fn a_silent_server_is_given_up_at_the_timeout() {
         let verdict = run::<Tokio>(&check, Duration::from_millis(100), 4096, &ProbeSetting::default()).await;
         (verdict.status, verdict.output.replace(&at.to_string(), "SERVER"))
     });
-    let said = "Post \"http://SERVER/\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
-    assert_eq!((status, output.as_str()), (CheckStatus::Critical, said));
+    let text = "Post \"http://SERVER/\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
+    assert_eq!((status, output.as_str()), (CheckStatus::Critical, text));
 }
 
 #[test]
 fn the_end_of_a_long_body_is_kept_and_an_endless_one_is_cut() {
     let long = format!("HTTP/1.1 200 OK\r\nContent-Length: 6006\r\n\r\n{}ending", "x".repeat(6000));
     let (status, output) = answered(&long);
-    let said = format!("HTTP GET http://SERVER/p: 200 OK Output: Captured 4096 of 6006 bytes\n...\n{}ending", "x".repeat(4090));
-    assert_eq!((status, output), (CheckStatus::Passing, said));
+    let text = format!("HTTP GET http://SERVER/p: 200 OK Output: Captured 4096 of 6006 bytes\n...\n{}ending", "x".repeat(4090));
+    assert_eq!((status, output), (CheckStatus::Passing, text));
     let endless = format!("HTTP/1.1 200 OK\r\n\r\n{}", "x".repeat(4 << 20));
     let (status, output) = answered(&endless);
     assert_eq!(status, CheckStatus::Passing);

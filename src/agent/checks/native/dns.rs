@@ -71,13 +71,13 @@ async fn over_udp<R: Runtime>(to: SocketAddr, question: &[u8], time_limit: Durat
         socket.send_to(&query(id, question, edns), to).await?;
         let hearing = hear(&socket, id, question, &mut buf);
         // The last attempt runs until the check's timeout.
-        let heard = if tries < TRIES { timeout::<R, _>(time_limit / TRIES, hearing).await } else { Ok(hearing.await) };
-        match heard {
+        let received = if tries < TRIES { timeout::<R, _>(time_limit / TRIES, hearing).await } else { Ok(hearing.await) };
+        match received {
             // A server without EDNS rejects the query (RFC 6891, section 7).
             Ok(Ok(DnsSummary { code: FORMERR | NOTIMP, .. })) if edns == EdnsUse::Offered => {
                 (edns, tries) = (EdnsUse::Unused, 0);
             }
-            Ok(heard) => return heard,
+            Ok(received) => return received,
             Err(_) => {}
         }
     }

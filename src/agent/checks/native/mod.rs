@@ -54,7 +54,7 @@ impl fmt::Display for NativeError {
             NativeError::Tls(cause) => cause.fmt(f),
             NativeError::Stream(cause) => f.write_str(&dial::os_text(cause)),
             NativeError::Ended => f.write_str("the server closed the connection"),
-            NativeError::TooLong(most) => write!(f, "the answer is longer than {most} bytes"),
+            NativeError::TooLong(max) => write!(f, "the answer is longer than {max} bytes"),
             NativeError::Unexpected(expected, came) => write!(f, "expected {expected}, got {came:?}"),
             NativeError::Refused(said) => f.write_str(said),
             NativeError::Parameter(name, value, rule) => write!(f, "{name} is {value:?}: it must be {rule}"),

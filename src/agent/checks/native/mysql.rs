@@ -155,8 +155,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
 fn complaint(body: &[u8]) -> String {
     let code = body.get(1..3).map_or(0, |code| u16::from_le_bytes([code[0], code[1]]));
     let rest = body.get(3..).unwrap_or_default();
-    let said = if rest.first() == Some(&b'#') { rest.get(6..).unwrap_or_default() } else { rest };
-    format!("{} ({code})", String::from_utf8_lossy(said))
+    let message = if rest.first() == Some(&b'#') { rest.get(6..).unwrap_or_default() } else { rest };
+    format!("{} ({code})", String::from_utf8_lossy(message))
 }
 
 fn greeting(body: &[u8]) -> Result<Greeting, NativeError> {

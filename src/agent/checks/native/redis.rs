@@ -39,7 +39,7 @@ fn command(words: &[&str]) -> Vec<u8> {
 async fn line<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnection<S>) -> Result<String, NativeError> {
     let line = connection.line().await?;
     match line.strip_prefix('-') {
-        Some(said) => Err(NativeError::Refused(said.to_owned())),
+        Some(text) => Err(NativeError::Refused(text.to_owned())),
         None => Ok(line),
     }
 }

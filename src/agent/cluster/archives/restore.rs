@@ -134,13 +134,13 @@ async fn begin<R: Runtime>(temp_file: Arc<TemporaryFile<R::Disk>>) -> Result<Res
 
 /// Decompresses the next piece on a blocking thread.
 async fn turn<R: Runtime>(mut reader: RestoreReader<R>) -> Result<(RestoreReader<R>, Option<Vec<u8>>), Refusal> {
-    let most = bound("restore-piece", PIECE, 1_024);
+    let max = bound("restore-piece", PIECE, 1_024);
     let turned = R::spawn_blocking(move || {
-        let piece = reader.piece(most);
+        let piece = reader.piece(max);
         (reader, piece)
     });
     let (reader, piece) = turned.await.map_err(|e| lost(&e))?;
-    reached("restore-piece", matches!(&piece, Ok(Some(piece)) if piece.len() == most));
+    reached("restore-piece", matches!(&piece, Ok(Some(piece)) if piece.len() == max));
     Ok((reader, piece.map_err(refused)?))
 }
 

@@ -101,7 +101,7 @@ impl<R: Runtime> Router<R> {
         loop {
             let is_cut_off = *cut_off.borrow_and_update();
             let new = if is_cut_off { ServerStatus::CutOff } else { ServerStatus::Serving };
-            status.send_if_modified(|told| *told != ServerStatus::Closing && std::mem::replace(told, new) != new);
+            status.send_if_modified(|reported| *reported != ServerStatus::Closing && std::mem::replace(reported, new) != new);
             // A detour is found only after the leader was lost, so two servers cannot forward to each other.
             publish(&self.detours.via, None);
             tokio::select! {

@@ -69,12 +69,12 @@ async fn datacenters<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpRep
 async fn nodes<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Nodes)?;
-    let (rows, told) = call.ask_list::<R>(Query::CatalogNodes { choice }, options).await?;
+    let (rows, reported) = call.ask_list::<R>(Query::CatalogNodes { choice }, options).await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Nodes(nodes) = rows else { return None };
         Some(context.list(nodes, NODE, |to, node, datacenter| write_node(to, node, datacenter)))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }
 
 async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
@@ -83,28 +83,28 @@ async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Resul
     if call.params.has("stream") {
         return Box::pin(super::list_stream::follow::<R, B>(call, Query::CatalogServices { choice }, options)).await;
     }
-    let (rows, told) = call.ask_list::<R>(Query::CatalogServices { choice }, options).await?;
+    let (rows, reported) = call.ask_list::<R>(Query::CatalogServices { choice }, options).await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::ServiceNames(services) = rows else { return None };
         Some(context.document(services.len() * 32, |to| {
             to.object(services.iter().map(|(name, tags)| (&**name, tags)), |to, tags| to.texts(tags.iter().map(|tag| &**tag)));
         }))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }
 
 async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.tagged_choice(RowShape::CatalogServices)?;
     let service = call.needed("Missing service name")?;
-    let (rows, told) = call.ask_list::<R>(Query::CatalogService { service, choice }, options).await?;
+    let (rows, reported) = call.ask_list::<R>(Query::CatalogService { service, choice }, options).await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Instances(instances) = rows else { return None };
         Some(context.document(instances.len() * INSTANCE, |to| {
             to.list(instances.iter(), |to, one| write_catalog_service(to, &one.node, &one.service, &context.datacenter));
         }))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }
 
 /// `catalog/connect/`, `health/connect/`, `health/ingress/`, `catalog/gateway-services/`: no service has a proxy here.
@@ -118,15 +118,15 @@ pub(super) async fn no_proxies<B: Backend>(
     call.choice(subject)?;
     crate::api::health::passing(call.params)?;
     let service = call.needed(missing)?;
-    let (_, told) = call.ask(Query::CatalogService { service, choice: RowFilter::default() }, options).await?;
-    Ok(told.mark(reply::json(call.layout, &[(); 0])))
+    let (_, reported) = call.ask(Query::CatalogService { service, choice: RowFilter::default() }, options).await?;
+    Ok(reported.mark(reply::json(call.layout, &[(); 0])))
 }
 
 async fn node<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Services)?;
     let node = call.needed("Missing node name")?;
-    let (rows, told) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
+    let (rows, reported) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::NodeServices(found) = rows else { return None };
         Some(context.document(NODE + rows.count() * INSTANCE, |to| {
@@ -140,14 +140,14 @@ async fn node<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
             to.raw("}");
         }))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }
 
 async fn node_services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Services)?;
     let node = call.needed("Missing node name")?;
-    let (rows, told) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
+    let (rows, reported) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::NodeServices(found) = rows else { return None };
         Some(context.document(NODE + rows.count() * INSTANCE, |to| {
@@ -159,5 +159,5 @@ async fn node_services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> 
             to.raw("}");
         }))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }

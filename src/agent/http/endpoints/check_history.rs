@@ -17,11 +17,11 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>)
     if let Some(name) = ["filter", "node-meta", "passing", "tag"].into_iter().find(|name| call.params.has(name)) {
         return Err(ApiError::bad_request(format!("?{name} is not supported here: a history has all checks of the service")));
     }
-    let (Rows::CheckHistories(rows), told) = call.ask(Query::HealthHistory { service }, options).await? else {
+    let (Rows::CheckHistories(rows), reported) = call.ask(Query::HealthHistory { service }, options).await? else {
         return Err(unexpected_response());
     };
     let reply = write::<R>(rows.len(), move || {
         to_vec(layout, &rows.iter().map(|row| CheckHistoryShape::of(&row.check, &row.changes)).collect::<Vec<_>>())
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }

@@ -49,12 +49,12 @@ async fn in_state<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Resul
 }
 
 async fn checks<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: Query, options: ReadOptions) -> Result<HttpReply, ApiError> {
-    let (rows, told) = call.ask_list::<R>(query, options).await?;
+    let (rows, reported) = call.ask_list::<R>(query, options).await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Checks(checks) = rows else { return None };
         Some(context.list(checks, CHECK, |to, check, _| write_check(to, check, EmptyList::List)))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }
 
 async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
@@ -64,8 +64,8 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
     if call.params.has("stream") {
         return Box::pin(super::list_stream::follow::<R, B>(call, Query::HealthService { service, choice }, options)).await;
     }
-    let (rows, told) = call.ask_list::<R>(Query::HealthService { service, choice }, options).await?;
-    let told = if call.params.value("near").is_some() { told.asked_anew() } else { told };
+    let (rows, reported) = call.ask_list::<R>(Query::HealthService { service, choice }, options).await?;
+    let reported = if call.params.value("near").is_some() { reported.asked_anew() } else { reported };
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Instances(instances) = rows else { return None };
         // Assumes that all instances have about as many checks as the first.
@@ -76,5 +76,5 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
             });
         }))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }

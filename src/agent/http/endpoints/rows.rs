@@ -134,15 +134,15 @@ impl<B: Backend> RequestContext<'_, B> {
 
     /// Reads, and splits the answer into rows and metadata.
     pub(super) async fn ask(&self, query: Query, options: ReadOptions) -> Result<(Rows, PreparedAnswer), ApiError> {
-        let (rows, told) = PreparedAnswer::split(self.read(query, options).await?);
-        Ok((rows.into_rows(), told))
+        let (rows, reported) = PreparedAnswer::split(self.read(query, options).await?);
+        Ok((rows.into_rows(), reported))
     }
 
     /// Reads a list of nodes, instances or checks, sorted by `near`.
     pub(super) async fn ask_list<R: Runtime>(&self, query: Query, options: ReadOptions) -> Result<(SharedRows, PreparedAnswer), ApiError> {
         let waits = options.min_index > 0;
-        let (rows, told) = PreparedAnswer::split(self.read(query, options).await?);
-        let Some(near) = self.params.value("near") else { return Ok((rows, told)) };
+        let (rows, reported) = PreparedAnswer::split(self.read(query, options).await?);
+        let Some(near) = self.params.value("near") else { return Ok((rows, reported)) };
         let identity = rows.identity().filter(|_| waits);
         let sorting = Box::pin(self.sorted(rows));
         let rows = match identity {
@@ -152,7 +152,7 @@ impl<B: Backend> RequestContext<'_, B> {
             }
             None => sorting.await?.0,
         };
-        Ok((rows, told))
+        Ok((rows, reported))
     }
 
     /// The sorted rows, with their size in bytes.

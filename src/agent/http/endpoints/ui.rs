@@ -24,7 +24,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(endpoint: Ui, call: &RequestC
 }
 
 async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let (Rows::WholeNodes(nodes), told) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else {
+    let (Rows::WholeNodes(nodes), reported) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else {
         return Err(unexpected_response());
     };
     let context = RowContext::of(call);
@@ -33,23 +33,23 @@ async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Resul
         nodes.iter().for_each(|whole| overview.add(&whole.node, &whole.services, &whole.checks));
         context.document(nodes.len() * 64, |to| overview.write(to, &context.datacenter))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }
 
 async fn nodes<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let (Rows::WholeNodes(nodes), told) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else {
+    let (Rows::WholeNodes(nodes), reported) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else {
         return Err(unexpected_response());
     };
     let context = RowContext::of(call);
     let reply = write::<R>(nodes.len(), move || {
         context.list(&nodes, NODE, |to, whole, _| write_whole_node(to, &whole.node, &whole.services, &whole.checks))
     });
-    Ok(told.mark(reply.await?))
+    Ok(reported.mark(reply.await?))
 }
 
 async fn node<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let node = call.needed("Missing node name")?;
-    let (Rows::WholeNode(found), told) = call.ask(Query::WholeNode { node }, call.catalog_options()?).await? else {
+    let (Rows::WholeNode(found), reported) = call.ask(Query::WholeNode { node }, call.catalog_options()?).await? else {
         return Err(unexpected_response());
     };
     let reply = match found {
@@ -59,5 +59,5 @@ async fn node<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, Api
         }
         None => reply::empty(StatusCode::NOT_FOUND),
     };
-    Ok(told.mark(reply))
+    Ok(reported.mark(reply))
 }

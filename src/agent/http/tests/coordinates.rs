@@ -28,8 +28,8 @@ fn what_was_said_of_a_node_is_shown_by_name_and_in_the_list() {
         assert_eq!((none.status, none.text()), (200, "[]"));
         register(&served, &["b", "a"]).await;
         for (node, x) in [("b", 0.25), ("a", 0.125), ("B", 0.75)] {
-            let said = update(&served, &place(node, x)).await;
-            assert_eq!((said.status, said.text()), (200, ""));
+            let message = update(&served, &place(node, x)).await;
+            assert_eq!((message.status, message.text()), (200, ""));
         }
         let all = served.get("/v1/coordinate/nodes").await;
         assert_eq!(document(&all), json!([place("a", 0.125), place("b", 0.75)]), "by name, which has no case");

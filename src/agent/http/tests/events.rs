@@ -126,7 +126,7 @@ fn the_limit_of_an_event_is_to_the_byte() {
 }
 
 #[test]
-fn a_question_is_asked_of_everybody_and_its_answers_are_told() {
+fn a_query_is_asked_of_everybody_and_its_answers_are_told() {
     serve(settings(), async |served| {
         let reply = served.put("/v1/event/query/load?until=90%25&timeout=2s", b"?").await;
         let silent = json!({"Members": 1, "Acks": [], "Silent": ["n1"], "Answers": []});

@@ -130,7 +130,7 @@ fn a_heartbeat_that_turns_its_check_is_on_disk_when_it_is_answered() {
         let agent = place.open_with(&impatient()).await;
         changed(&agent, service("w1", vec![ttl("c1", "w1"), ttl("c2", "w1")])).await;
         let again = place.open().await;
-        let told = async {
+        let reported = async {
             for (id, status) in [("c1", CheckStatus::Passing), ("c2", CheckStatus::Warning), ("c1", CheckStatus::Critical)] {
                 changed(&again, LocalChange::Heartbeat { id: id.to_owned(), status, output: "o".to_owned() }).await;
                 let file = RecordFile::of(RecordFolder::States, id);
@@ -140,7 +140,7 @@ fn a_heartbeat_that_turns_its_check_is_on_disk_when_it_is_answered() {
         };
         tokio::select! {
             biased;
-            () = told => {}
+            () = reported => {}
             () = again.write_states_as_they_change() => {}
         }
         // A leaving agent persists at shutdown, and the update does not wait for that.

@@ -72,14 +72,14 @@ mod tests {
     #[test]
     fn what_fails_again_is_told_once_for_each_reason() {
         let mut write_failures = WriteFailures::default();
-        let told: Vec<bool> =
+        let reported: Vec<bool> =
             ["disk", "disk", "disk", "size", "size", "disk"].iter().map(|why| write_failures.failed("a", &full(why))).collect();
-        assert_eq!(told, [false, true, false, false, true, false]);
+        assert_eq!(reported, [false, true, false, false, true, false]);
         assert!(!write_failures.failed("b", &full("size")), "another row counts for itself");
     }
 
     #[test]
-    fn a_row_that_got_through_begins_anew() {
+    fn a_row_that_got_through_begins_again() {
         let mut write_failures = WriteFailures::default();
         for _ in 0..3 {
             assert!(!write_failures.failed("a", &full("disk")));

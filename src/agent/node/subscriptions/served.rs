@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_that_is_given_up_takes_its_subscription_along() {
+    fn a_query_that_is_given_up_takes_its_subscription_along() {
         let served = ServedSubscriptions::default();
         subscribed(&served, 7);
         drop(WaitingPoll::take(&served, 7, served.find(7).unwrap()));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn one_question_waits_for_a_subscription_and_a_second_does_not_end_it() {
+    fn one_query_waits_for_a_subscription_and_a_second_does_not_end_it() {
         let served = ServedSubscriptions::default();
         subscribed(&served, 7);
         let first = WaitingPoll::take(&served, 7, served.find(7).unwrap()).unwrap();

@@ -11,7 +11,7 @@ fn foreign(dir: &TestDir, key: &str, options: &str) {
 }
 
 #[test]
-fn authorities_of_openssl_sign_with_keys_of_every_kind_and_form() {
+fn cas_of_openssl_sign_with_keys_of_every_kind_and_form() {
     if !has_programs(&["openssl"]) {
         return;
     }
@@ -70,7 +70,7 @@ fn files_may_have_been_edited_on_windows_and_have_text_around() {
 }
 
 #[test]
-fn an_authority_that_cannot_sign_is_refused_with_its_file() {
+fn an_ca_that_cannot_sign_is_refused_with_its_file() {
     let dir = TestDir::new("refused");
     let missing = "Error reading CA: open consul-agent-ca.pem: no such file or directory";
     assert_eq!(dir.refusal("cert -cli"), missing);
@@ -99,9 +99,9 @@ fn an_authority_that_cannot_sign_is_refused_with_its_file() {
             "Error reading CA: dc1-cli-consul-0.pem is not the certificate of a CA: it may not sign others",
         ),
     ] {
-        let told = dir.refusal(&format!("cert -cli {files}"));
-        assert_eq!(told, error);
-        assert!(!told.contains(secret), "{files}");
+        let reported = dir.refusal(&format!("cert -cli {files}"));
+        assert_eq!(reported, error);
+        assert!(!reported.contains(secret), "{files}");
     }
     let late = dir.at(NOW + 2 * DAY + 1, "cert -cli").unwrap_err();
     assert_eq!(late, "Error reading CA: consul-agent-ca.pem has expired: it was valid until Dec 23 12:00:00 2026 +00:00");
@@ -110,7 +110,7 @@ fn an_authority_that_cannot_sign_is_refused_with_its_file() {
 }
 
 #[test]
-fn an_authority_signs_only_for_names_that_it_may_sign_for() {
+fn an_ca_signs_only_for_names_that_it_may_sign_for() {
     let dir = TestDir::new("constrained");
     dir.out("ca -name-constraint -additional-name-constraint=ex.com");
     dir.out("cert -server -additional-ipaddress=10.0.0.1 -additional-dnsname=*.EX.com");

@@ -15,9 +15,9 @@ fn a_registration_is_written_watched_and_told() {
     let mut local = empty();
     let effects = register(&mut local, service("web", &["c1", "c2"]), OtherChecks::Keep);
     let ids = ["web", "c1", "c2"];
-    let told = files(&effects, &ids);
+    let reported = files(&effects, &ids);
     assert_eq!(
-        told.iter().map(|(what, dir, id)| (*what, *dir, id.as_str())).collect::<Vec<_>>(),
+        reported.iter().map(|(what, dir, id)| (*what, *dir, id.as_str())).collect::<Vec<_>>(),
         [
             ("write", "services", "web"),
             ("write", "checks", "c1"),

@@ -86,11 +86,11 @@ pub fn files(effects: &Effects, ids: &[&str]) -> Vec<(&'static str, &'static str
         let id = ids.iter().find(|id| RecordFile::of(file.folder, id) == *file);
         id.map_or_else(|| file.name.clone(), |id| (*id).to_owned())
     };
-    let told = |change: &FileChange| match change {
+    let reported = |change: &FileChange| match change {
         FileChange::Write { file, .. } => ("write", file.folder.path(), named(file)),
         FileChange::Remove(file) => ("remove", file.folder.path(), named(file)),
     };
-    effects.files.iter().map(told).collect()
+    effects.files.iter().map(reported).collect()
 }
 
 /// The records that were written.
@@ -104,7 +104,7 @@ pub fn records(effects: &Effects) -> Vec<StoredRecord> {
 
 /// The last target status reported to an alias check.
 pub fn target(effects: &Effects, alias: &str) -> Option<CheckResult> {
-    let told = |input: &health::HealthInput| match input {
+    let reported = |input: &health::HealthInput| match input {
         health::HealthInput::Target { check, verdict } if **check == *alias => Some(verdict.clone()),
         health::HealthInput::Target { .. }
         | health::HealthInput::Watch { .. }
@@ -113,5 +113,5 @@ pub fn target(effects: &Effects, alias: &str) -> Option<CheckResult> {
         | health::HealthInput::Done { .. }
         | health::HealthInput::Heartbeat { .. } => None,
     };
-    effects.health.iter().filter_map(told).next_back()
+    effects.health.iter().filter_map(reported).next_back()
 }

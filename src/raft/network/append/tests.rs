@@ -218,7 +218,7 @@ fn a_new_leader_asks_for_the_committed_entry_and_sends_nothing_that_the_follower
 }
 
 #[test]
-fn the_first_question_is_for_the_entry_that_this_terms_election_showed_in_both_logs() {
+fn the_first_query_is_for_the_entry_that_this_terms_election_showed_in_both_logs() {
     let (ours, of_term) = (request(48, 10), |term, index| Some(LogId::<Tokio>::new_term_index(term, index)));
     let shared = |theirs| shared_entry::<Tokio>(&VoteRequest::new(ours.vote, of_term(3, 90)), &VoteResponse::new(ours.vote, theirs, true));
     assert_eq!([of_term(3, 80), of_term(3, 95), of_term(2, 80), None].map(shared), [of_term(3, 80), of_term(3, 90), None, None]);

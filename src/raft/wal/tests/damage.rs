@@ -24,10 +24,10 @@ async fn damage_before_the_last_batch_is_refused_by_file_and_offset() {
     drop(wal);
     let offset = RECORDS as usize + HEADER + HEADER + 3;
     disk.damage(FIRST, |bytes| bytes[offset] ^= 1);
-    let said = refusal(&disk.restart()).await;
+    let text = refusal(&disk.restart()).await;
     let expected = format!("0000000000000001.wal: record 2 at offset {} is damaged", RECORDS as usize + HEADER);
-    assert!(said.contains(&expected), "{said}");
-    assert!(said.contains("remove it from the cluster"), "{said}");
+    assert!(text.contains(&expected), "{text}");
+    assert!(text.contains("remove it from the cluster"), "{text}");
 }
 
 #[tokio::test]
@@ -42,8 +42,8 @@ async fn damage_is_refused_when_only_a_later_segment_proves_it() {
     append(&mut wal, next, next + 2, 1).await;
     drop(wal);
     disk.damage("wal/0000000000000002.wal", |bytes| bytes[RECORDS as usize..].fill(0));
-    let said = refusal(&disk.restart()).await;
-    assert!(said.contains("is damaged"), "{said}");
+    let text = refusal(&disk.restart()).await;
+    assert!(text.contains("is damaged"), "{text}");
 }
 
 #[tokio::test]
@@ -83,13 +83,13 @@ async fn a_segment_shorter_than_it_was_made_is_refused_by_file_and_offset() {
     for (number, length) in [(1, 4096 + 300), (1, 10), (2, 4096 + 699), (3, 4096), (3, 0)] {
         let disk = log_that_ends_in(3).await;
         disk.damage(&path(number), |bytes| bytes.truncate(length));
-        let said = refusal(&disk).await;
-        assert!(said.contains(&format!("{}: it ends at offset {length} but was made 4796 bytes long", file_name(number))), "{said}");
+        let text = refusal(&disk).await;
+        assert!(text.contains(&format!("{}: it ends at offset {length} but was made 4796 bytes long", file_name(number))), "{text}");
     }
 }
 
 #[tokio::test]
-async fn a_spare_that_a_crash_caught_in_the_making_is_made_anew() {
+async fn a_spare_that_a_crash_caught_in_the_making_is_made_again() {
     for length in [0, 20, 4096, 4700] {
         let disk = log_that_ends_in(2).await;
         disk.damage(&path(3), |bytes| bytes.truncate(length));
@@ -111,8 +111,8 @@ async fn a_missing_segment_is_named_wherever_it_was() {
         for &number in removed {
             disk.remove(&path(number)).unwrap();
         }
-        let said = refusal(&disk).await;
-        assert!(said.contains(&format!("{}: a segment is missing", file_name(missing))), "{removed:?}: {said}");
+        let text = refusal(&disk).await;
+        assert!(text.contains(&format!("{}: a segment is missing", file_name(missing))), "{removed:?}: {text}");
     }
 }
 

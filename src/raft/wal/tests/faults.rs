@@ -8,7 +8,7 @@ use crate::runtime::{Disk, DiskFile};
 use proptest::prelude::*;
 
 #[tokio::test]
-async fn an_empty_folder_becomes_an_empty_log() {
+async fn an_empty_directory_becomes_an_empty_log() {
     let disk = ModelDisk::new();
     let wal = open(&disk).await;
     assert_eq!((wal.last(), wal.purged(), wal.vote(), wal.committed()), (None, None, None, 0));
@@ -64,7 +64,7 @@ async fn purged_segments_are_given_back_and_used_again() {
 }
 
 #[tokio::test]
-async fn a_log_starts_anew_behind_a_snapshot_far_ahead() {
+async fn a_log_starts_again_behind_a_snapshot_far_ahead() {
     let disk = ModelDisk::new();
     let mut wal = open(&disk).await;
     append(&mut wal, 0, 5, 1).await;

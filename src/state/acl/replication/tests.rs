@@ -53,7 +53,7 @@ impl Site {
 }
 
 #[test]
-fn a_primary_that_was_built_anew_deletes_nothing_until_it_is_restored() {
+fn a_primary_that_was_built_again_deletes_nothing_until_it_is_restored() {
     let (mut primary, mut secondary, mut rebuilt) = (Site::new(1), Site::new(2), Site::new(3));
     primary.add_token(1, false);
     let archive: Vec<u8> = primary.0.archived().flatten().collect();

@@ -68,8 +68,8 @@ fn a_long_run_of_changes_is_given_command_by_command() {
         }
     }
     history.note(5, &Key::from("other"), None, None);
-    let of = |after, most| {
-        let (changes, all) = history.after(&Key::from("k"), after, most);
+    let of = |after, max| {
+        let (changes, all) = history.after(&Key::from("k"), after, max);
         (changes.iter().map(|change| change.index).collect::<Vec<_>>(), all)
     };
     assert_eq!(of(0, 2), (vec![1, 2, 2, 2, 2, 2], false));

@@ -64,7 +64,7 @@ fn each_fault_of_clocks_shows_and_the_wall_clock_stays_wrong() {
 }
 
 #[test]
-fn work_on_a_slow_processor_takes_as_much_longer() {
+fn work_on_a_slow_cpu_takes_as_much_longer() {
     let seconds = around("slow-cpu n1 5 times", async |nodes| {
         let began = now();
         let work = async {

@@ -17,12 +17,12 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn datagrams(nodes: &Nodes) -> Vec<(Option<u8>, u64)> {
     let (began, addr) = (now(), HostId(2).addr(8301));
     let hearing = nodes.spawn(HostId(2), async move {
-        let (socket, mut heard, mut bytes) = (Sim::udp_bind(addr).await.unwrap(), Vec::new(), [0; 500]);
+        let (socket, mut received, mut bytes) = (Sim::udp_bind(addr).await.unwrap(), Vec::new(), [0; 500]);
         while timeout::<Sim, _>(11 * SECOND, socket.recv_from(&mut bytes)).await.is_ok() {
             let delay = ((now() - began) / 1_000_000).saturating_sub(u64::from(bytes[0]) * 5);
-            heard.push(((bytes == [bytes[0]; 500]).then_some(bytes[0]), delay));
+            received.push(((bytes == [bytes[0]; 500]).then_some(bytes[0]), delay));
         }
-        heard
+        received
     });
     drop(nodes.spawn(HostId(1), async move {
         let socket = Sim::udp_bind(HostId(1).addr(0)).await.unwrap();
@@ -40,17 +40,17 @@ fn each_fault_of_datagrams_shows_while_it_is_in_force() {
     let cases: &[(&[&'static str], Shows)] = &[
         (&["isolate n1", "split n1,n3", "minority leader-or-n1 with n3", "deafen n2", "mute n1", "unlink n1 n2"], <[_]>::is_empty),
         (&["block n2 udp", "clog-in n2", "clog-out n1", "clog-link n1 to n2"], <[_]>::is_empty),
-        (&["loss 300000 ppm"], |heard| (110..170).contains(&heard.len())),
-        (&["duplicate 500000 ppm"], |heard| heard.len() > 260),
-        (&["echo 500000 ppm"], |heard| heard.iter().filter(|(_, delay)| *delay >= 1_000).count() > 60),
-        (&["reorder 300000 ppm"], |heard| !heard.is_sorted()),
-        (&["corrupt 300000 ppm"], |heard| heard.iter().filter(|(number, _)| number.is_none()).count() > 30),
-        (&["delay 50ms..60ms"], |heard| heard.iter().all(|(_, delay)| *delay >= 50)),
-        (&["jitter 20ms", "heavy-tail 1s"], |heard| heard.iter().any(|it| it.1 > 50) && heard.iter().any(|it| it.1 < 30)),
-        (&["bandwidth 20000 bytes/s"], |heard| (40..55).contains(&heard.len()) && heard[heard.len() - 1].1 > 190),
+        (&["loss 300000 ppm"], |received| (110..170).contains(&received.len())),
+        (&["duplicate 500000 ppm"], |received| received.len() > 260),
+        (&["echo 500000 ppm"], |received| received.iter().filter(|(_, delay)| *delay >= 1_000).count() > 60),
+        (&["reorder 300000 ppm"], |received| !received.is_sorted()),
+        (&["corrupt 300000 ppm"], |received| received.iter().filter(|(number, _)| number.is_none()).count() > 30),
+        (&["delay 50ms..60ms"], |received| received.iter().all(|(_, delay)| *delay >= 50)),
+        (&["jitter 20ms", "heavy-tail 1s"], |received| received.iter().any(|it| it.1 > 50) && received.iter().any(|it| it.1 < 30)),
+        (&["bandwidth 20000 bytes/s"], |received| (40..55).contains(&received.len()) && received[received.len() - 1].1 > 190),
     ];
     for (fault, shows) in cases.iter().flat_map(|(faults, shows)| faults.iter().map(move |fault| (fault, shows))) {
-        assert_eq!(around(fault, datagrams).map(|heard| shows(&heard)), [false, true, false], "{fault}");
+        assert_eq!(around(fault, datagrams).map(|received| shows(&received)), [false, true, false], "{fault}");
     }
     for fault in ["deafen n1", "clog-in n1", "clog-link n3 to n2", "block n2 port 8301"] {
         assert_eq!(around(fault, datagrams)[1].len(), SENT, "{fault}");

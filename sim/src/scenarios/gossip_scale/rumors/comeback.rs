@@ -28,12 +28,12 @@ pub(super) fn word_of_a_suspect(seed: u64) -> Result<(), String> {
     // The receiver is paused from the moment when it suspects the partitioned member.
     wait(&mut world, "the suspicion", |world| is_suspected(world, 2, ABSENT))?;
     world.pause(2, 3_600 * SECOND);
-    let mut said = overhear(&mut world, |world| {
+    let mut text = overhear(&mut world, |world| {
         wait(world, "the false death", |world| is_failed(world, ABSENT, SUBJECT))?;
         world.run_for(SECOND);
         Ok(())
     })?;
-    said.retain(|(from, _)| *from == ABSENT);
-    deliver(&mut world, 2, &said);
+    text.retain(|(from, _)| *from == ABSENT);
+    deliver(&mut world, 2, &text);
     if is_failed(&world, 2, SUBJECT) { Err("a living member was declared dead on the word of a suspected one".to_owned()) } else { Ok(()) }
 }

@@ -78,11 +78,11 @@ fn with_missed_return(seed: u64) -> Result<(GossipWorld, Vec<(usize, Bytes)>), S
     world.link.groups[ABSENT] = 1;
     world.pause(ABSENT, 3_600 * SECOND);
     world.restart(SUBJECT);
-    let told = overhear(&mut world, |world| {
+    let reported = overhear(&mut world, |world| {
         world.input(SUBJECT, GossipInput::Join { ticket: 1, addrs: vec![addr_of(2)] });
         wait(world, "the return", |world| (2..6).all(|options| !is_failed(world, options, SUBJECT)))
     })?;
     // Until the broadcasts have ended.
     world.run_for(60 * SECOND);
-    Ok((world, told))
+    Ok((world, reported))
 }

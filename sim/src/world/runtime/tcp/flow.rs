@@ -100,10 +100,10 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
 pub(super) fn acknowledge(w: &mut World, id: ConnectionId, reader: SideOf, bytes: usize) {
     let sender = reader.other();
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(reader)) else { return };
-    let heard = gets_through(w, id, me, peer);
+    let received = gets_through(w, id, me, peer);
     let Some(connection) = w.connections.find(id) else { return };
     let side = connection.side(sender);
-    if heard {
+    if received {
         side.outstanding -= bytes + std::mem::take(&mut side.unacknowledged);
         let writer = side.writer.take();
         w.wake_any(writer);

@@ -51,11 +51,11 @@ impl Stream {
     }
 
     fn read(&self, w: &mut World, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let most = w.network_now().short_transfer(self.host_id, self.peer_host).unwrap_or(usize::MAX).min(buf.remaining());
+        let max = w.network_now().short_transfer(self.host_id, self.peer_host).unwrap_or(usize::MAX).min(buf.remaining());
         let taken = self.with_side(w, |side| {
             let mut taken = 0;
-            while let Some(first) = side.inbox.front_mut().filter(|_| taken < most) {
-                let n = first.len().min(most - taken);
+            while let Some(first) = side.inbox.front_mut().filter(|_| taken < max) {
+                let n = first.len().min(max - taken);
                 buf.put_slice(&first[..n]);
                 first.advance(n);
                 taken += n;
@@ -63,7 +63,7 @@ impl Stream {
                     side.inbox.pop_front();
                 }
             }
-            if taken > 0 || most == 0 || side.ended {
+            if taken > 0 || max == 0 || side.ended {
                 return Poll::Ready(Ok(taken));
             }
             if let Some(kind) = side.broken {
@@ -83,7 +83,7 @@ impl Stream {
     fn write(&self, w: &mut World, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let (now, link) = (w.now(), w.network.link(self.host_id, self.peer_host));
         let segment = if link.is_some() { LINK_SEGMENT } else { MAX_SEGMENT_BYTES };
-        let most = w.network_now().short_transfer(self.host_id, self.peer_host).unwrap_or(segment).min(bytes.len());
+        let max = w.network_now().short_transfer(self.host_id, self.peer_host).unwrap_or(segment).min(bytes.len());
         let room = self.with_side(w, |side| {
             if let Some(kind) = side.broken {
                 return Poll::Ready(Err(kind.into()));
@@ -91,9 +91,9 @@ impl Stream {
             if side.finished {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
-            let room = WINDOW.saturating_sub(side.outstanding).min(most);
+            let room = WINDOW.saturating_sub(side.outstanding).min(max);
             let room = link.map_or(room, |link| side.congestion.send(now, &link, room));
-            if room == 0 && most > 0 {
+            if room == 0 && max > 0 {
                 side.writer = Some(cx.waker().clone());
                 return Poll::Pending;
             }

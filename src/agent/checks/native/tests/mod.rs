@@ -20,8 +20,8 @@ pub fn probe(protocol: Protocol, addr: &str, params: &[(&str, &str)]) -> Probe {
 /// Sends each of `answers` after reading a request (an empty first one is skipped), then closes.
 async fn recite(mut stream: impl AsyncRead + AsyncWrite + Unpin, answers: Vec<Vec<u8>>) {
     for answer in answers {
-        let mut heard = [0; 4096];
-        if !stream.read(&mut heard).await.is_ok_and(|n| n > 0) || stream.write_all(&answer).await.is_err() {
+        let mut received = [0; 4096];
+        if !stream.read(&mut received).await.is_ok_and(|n| n > 0) || stream.write_all(&answer).await.is_err() {
             return;
         }
         let _ = stream.flush().await;
@@ -184,12 +184,12 @@ fn mysqls_newer_password_goes_in_full_only_encrypted() {
             let mut wish = [0; 36];
             stream.read_exact(&mut wish).await.expect("a wish for TLS");
             let mut stream = acceptor.accept(stream).await.expect("agrees");
-            let mut heard = [0; 4096];
-            let n = stream.read(&mut heard).await.expect("a log-in");
-            assert_eq!((heard[3], n > 36), (2, true), "the number goes on");
+            let mut received = [0; 4096];
+            let n = stream.read(&mut received).await.expect("a log-in");
+            assert_eq!((received[3], n > 36), (2, true), "the number goes on");
             stream.write_all(&packet(3, &[1, 4])).await.expect("asks for all");
-            let n = stream.read(&mut heard).await.expect("a password");
-            assert_eq!(&heard[..n], packet(4, b"secret\0"));
+            let n = stream.read(&mut received).await.expect("a password");
+            assert_eq!(&received[..n], packet(4, b"secret\0"));
             stream.write_all(&packet(5, OK)).await.expect("lets in");
             recite(stream, vec![result(&["1"])]).await;
         }
@@ -204,18 +204,18 @@ fn mysqls_newer_password_is_encrypted_for_the_server_outside_tls() {
     let serve = |mut stream: tokio::net::TcpStream| async move {
         let key = rsa::PrivateKey::from_pkcs8_der(include_bytes!("../../../../../tests/tls/rsa.key.der")).expect("a key");
         let public = key.to_public_key().to_public_key_pem(rsa::pkcs8::LineEnding::LF).expect("text");
-        let mut heard = [0; 4096];
+        let mut received = [0; 4096];
         stream.write_all(&mysql_greeting("mysql_native_password")).await.expect("greets");
-        let _ = stream.read(&mut heard).await;
+        let _ = stream.read(&mut received).await;
         // The server changes the method, and with it the challenge.
         stream.write_all(&packet(2, b"\xfecaching_sha2_password\0ABCDEFGHIJKLMNOPQRST\0")).await.expect("changes");
-        let _ = stream.read(&mut heard).await;
+        let _ = stream.read(&mut received).await;
         stream.write_all(&packet(4, &[1, 4])).await.expect("asks for all");
-        let n = stream.read(&mut heard).await.expect("a wish");
-        assert_eq!(&heard[..n], packet(5, &[2]));
+        let n = stream.read(&mut received).await.expect("a wish");
+        assert_eq!(&received[..n], packet(5, &[2]));
         stream.write_all(&packet(6, &[&[1], public.as_bytes()].concat())).await.expect("shows its key");
-        let n = stream.read(&mut heard).await.expect("a password");
-        let masked = key.oaep_decrypt::<sha1::Sha1>(&heard[4..n]).expect("decrypts");
+        let n = stream.read(&mut received).await.expect("a password");
+        let masked = key.oaep_decrypt::<sha1::Sha1>(&received[4..n]).expect("decrypts");
         let password: Vec<u8> = masked.iter().zip(b"ABCDEFGHIJKLMNOPQRST").map(|(byte, mask)| byte ^ mask).collect();
         let decided = if password == b"secret\0" { OK } else { &b"\xff\x15\x04#28000Access denied"[..] };
         stream.write_all(&packet(8, decided)).await.expect("decides");
