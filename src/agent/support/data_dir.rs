@@ -36,7 +36,7 @@ pub enum DataDirError {
     Corrupt {
         /// The file's path.
         file: PathBuf,
-        /// Its contents.
+        /// The invalid text in the file.
         found: String,
         /// What it must contain.
         rule: &'static str,

@@ -57,7 +57,7 @@ pub enum SyncInput {
     Written {
         /// The write that completed.
         write: WriteId,
-        /// Its result.
+        /// Whether the catalog accepted the write.
         outcome: WriteOutcome,
     },
     /// The number of live members changed.

@@ -19,7 +19,7 @@ const MAX_SERVERS: usize = 1_024;
 pub struct WanServer {
     /// Its node ID.
     pub id: NodeId,
-    /// Its datacenter.
+    /// The datacenter in the server's WAN tags.
     pub datacenter: Datacenter,
     /// Its RPC address.
     pub addr: SocketAddr,

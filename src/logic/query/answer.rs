@@ -123,7 +123,7 @@ pub struct CheckHistory {
 pub struct NodeServices {
     /// The node.
     pub node: Arc<Node>,
-    /// Its instances.
+    /// The service instances registered on the node.
     pub services: Vec<Arc<Service>>,
 }
 
@@ -132,7 +132,7 @@ pub struct NodeServices {
 pub struct WholeNode {
     /// The node.
     pub node: Arc<Node>,
-    /// Its instances.
+    /// The service instances registered on the node.
     pub services: Vec<Arc<Service>>,
     /// The checks of the node and its instances.
     pub checks: Vec<Arc<Check>>,

@@ -206,7 +206,7 @@ pub enum Query {
     },
     /// A read-only transaction on one view. It never blocks.
     Txn {
-        /// Its operations.
+        /// The operations, which all read the same view.
         reads: Vec<TxnRead>,
     },
     /// Any node whose name is a DNS subdomain of `name`: `db.example.com` is below `com`.

@@ -48,7 +48,7 @@ impl Query {
 /// All instances of a service in one state. It keeps nothing else of that state alive.
 #[derive(Debug)]
 pub struct ServiceList {
-    /// What it lists.
+    /// The service and the kind of rows in the list.
     pub subject: ListSubject,
     /// By node and ID.
     pub instances: InstanceList,
