@@ -1,8 +1,8 @@
 //! The agent on tokio, which `muster-sim agent` and `check live --start` run.
 //!
 //! No simulation runs this code, and it is about half of what `muster` compiles to. With the feature `simulation`,
-//! `muster::cli::run` is compiled in the crate that calls it. That is this one, which the profile `sim` does not
-//! optimise.
+//! `muster::cli::run` is compiled in the crate that calls it. That is this crate, which the profile `sim` leaves
+//! unoptimised.
 
 use std::process::ExitCode;
 

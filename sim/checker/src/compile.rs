@@ -19,7 +19,7 @@ pub enum Need {
 /// One operation, ready to be searched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
-    /// Its operation's position in the history.
+    /// The position of its operation in the history.
     pub source: usize,
     /// Index into [`Problem::deeds`]. Steps with the same index are interchangeable.
     pub deed: u32,
@@ -58,14 +58,14 @@ pub struct Problem {
     pub has_sessions: bool,
     /// The cell that each value belongs to, by the value's number.
     pub cell_of: Vec<u32>,
-    /// What steps do.
+    /// The distinct conditions and effects, which steps refer to by index.
     pub deeds: Vec<Deed>,
     /// The steps by the time of their response; those without one by the time of their request.
     pub steps: Vec<Step>,
 }
 
 impl Problem {
-    /// What a step does.
+    /// The conditions and effects of `step`.
     pub fn deed(&self, step: &Step) -> &Deed {
         &self.deeds[step.deed as usize]
     }
@@ -115,7 +115,7 @@ fn subjects(operation: &Operation) -> impl Iterator<Item = Subject<'_>> {
     clauses.is_empty().then_some(Subject::Key(&operation.key)).into_iter().chain(of_clauses.flatten())
 }
 
-/// Which subjects belong together (union-find).
+/// Union-find over the keys and sessions that operations connect.
 #[derive(Default)]
 struct Ties<'a> {
     numbers: Table<Subject<'a>, usize>,

@@ -20,7 +20,7 @@ pub struct Part {
 /// Operations without a legal order, minimized as far as the budget allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counterexample {
-    /// Their key, or keys.
+    /// The key or keys that the operations touch.
     pub key: Arc<str>,
     /// Sorted by invocation time.
     pub parts: Vec<Part>,

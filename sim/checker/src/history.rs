@@ -72,7 +72,7 @@ pub struct Clause {
     pub verb: Verb,
 }
 
-/// What a clause does. A transaction is rolled back if a check, an acquire or a release in it fails.
+/// The operation of a clause. A transaction is rolled back if a check, an acquire or a release in it fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verb {
     /// Writes a value. A lock on the key is kept.
@@ -124,7 +124,7 @@ impl Action {
         Action::Transaction(verbs.into_iter().map(|verb| Clause { key: key.clone(), verb }).collect())
     }
 
-    /// Its clauses, if it is a transaction.
+    /// The clauses of a transaction; empty for any other action.
     pub fn clauses(&self) -> &[Clause] {
         if let Action::Transaction(clauses) = self { clauses } else { &[] }
     }
@@ -138,7 +138,7 @@ impl Action {
         }
     }
 
-    /// The value it writes, if it writes one and is no transaction.
+    /// The value that a single-key write stores; `None` for any other action.
     pub fn value(&self) -> Option<&Arc<str>> {
         match self {
             Action::Put { value } | Action::Cas { value, .. } => Some(value),
@@ -176,7 +176,7 @@ pub enum Outcome {
     Wrote {
         /// When the response arrived.
         at: Nanos,
-        /// Whether it says that the write took effect.
+        /// Whether the response reports that the write took effect.
         took: bool,
     },
     /// A read was answered.
@@ -207,12 +207,12 @@ pub struct Operation {
     pub action: Action,
     /// When the request was sent.
     pub invoked: Nanos,
-    /// How it ended.
+    /// The response, or the lack of one.
     pub outcome: Outcome,
 }
 
 impl Operation {
-    /// When it was answered; `None` if it never was.
+    /// When the response arrived; `None` if none did.
     pub fn returned(&self) -> Option<Nanos> {
         match self.outcome {
             Outcome::Wrote { at, .. } | Outcome::Read { at, .. } => Some(at),
@@ -241,6 +241,6 @@ impl Operation {
 /// All client operations of one run, in no particular order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
-    /// The operations.
+    /// One entry per client request.
     pub operations: Vec<Operation>,
 }

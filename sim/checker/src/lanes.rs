@@ -125,7 +125,7 @@ fn lane(counterexample: &Counterexample, client: u32) -> String {
     cells.into_iter().collect()
 }
 
-/// Seconds with microseconds, or a place in the file.
+/// Seconds with microseconds, or a position in the file.
 fn moment(at: Nanos, clock: Clock) -> String {
     match clock {
         Clock::Time => format!("{}.{:06}s", at / 1_000_000_000, at / 1_000 % 1_000_000),

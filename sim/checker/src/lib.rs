@@ -1,6 +1,6 @@
 //! A linearizability checker: two independent checks of one [`History`], and a short counterexample if it fails.
 //!
-//! - [`witness`] trusts the indexes in the answers: they propose an order, which only needs to be verified, over all
+//! - [`witness`] trusts the indexes in the responses: they propose an order, which only needs to be verified, over all
 //!   keys at once and in `O(n log n)`.
 //! - The black-box search ignores the order of the indexes and looks for any legal order (Wing and Gong 1993, Lowe
 //!   2017, with the memoization of Horn and Kroening 2015). [`rounds`] shares a budget of steps fairly between the

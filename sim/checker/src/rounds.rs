@@ -35,7 +35,7 @@ impl Budget {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Outcomes {
-    /// The first problem found without a legal order, and the part of it that shows so. The search stops there.
+    /// The first problem without a legal order, and the excerpt that proves it. The search stops there.
     pub illegal: Option<(usize, Excerpt)>,
     /// Problems for which the budget ran out.
     pub undecided: Vec<usize>,

@@ -1,8 +1,8 @@
 //! The search for a legal order of steps, resumable in slices.
 //!
-//! Calls and returns stand in one list ordered by time. The calls before the first return are *open*: one of them comes
-//! next. The search places one that fits, takes it and its return out of the list and starts over; if none is left to
-//! try, it backtracks. A configuration (placed set, state) that was left once is not entered again.
+//! Calls and returns are kept in one list ordered by time. The calls before the first return are *open*: one of them
+//! comes next. The search places one that fits, takes it and its return out of the list and starts over; if none is
+//! left to try, it backtracks. A configuration (placed set, state) that was already explored is not entered again.
 //!
 //! Four rules prune orders that cannot be the only legal ones:
 //!
@@ -25,13 +25,13 @@ pub enum Progress {
     Going,
     /// There is a legal order.
     Linearizable,
-    /// There is none.
+    /// There is no legal order.
     Illegal,
     /// The memo table is full, so the result is unknown.
     OutOfRoom,
 }
 
-/// What the store holds before the first step.
+/// The state of the store before the first step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
     /// Nothing: the steps are those from the beginning of the history.
@@ -49,16 +49,16 @@ pub struct Deepest {
     pub stuck: u32,
 }
 
-/// What is tried next in a configuration, in this order.
+/// The next candidate in a configuration. The variants are tried in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cursor {
-    /// Whether the call of this node only reads, and fits.
+    /// Checks whether this node's call is read-only and legal here.
     Looking(u32),
     /// The call of this node.
     Open(u32),
-    /// The next step of this queue, if it was requested before the step `due` returns.
+    /// The next step of this queue, if it was invoked before the step `due` returns.
     Unanswered { queue: u32, due: u32 },
-    /// Nothing is left.
+    /// No candidate is left.
     Spent,
 }
 
@@ -139,7 +139,7 @@ impl<'a, S: Seen> Search<'a, S> {
         Search { deepest: Some(Deepest::default()), demand: None, ..self }
     }
 
-    /// Calls stand before returns of the same time: operations that touch are concurrent.
+    /// Calls sort before returns of the same time: operations that touch are concurrent.
     fn link(&mut self) {
         let n = self.steps.len() as u32;
         let mut order: Vec<(Nanos, u32)> = Vec::with_capacity(2 * self.steps.len());
@@ -176,7 +176,7 @@ impl<'a, S: Seen> Search<'a, S> {
         self.furthest
     }
 
-    /// The longest order that was found, if it was asked for.
+    /// The longest order found, if [`Self::explaining`] enabled recording it.
     pub fn deepest(&self) -> Option<&Deepest> {
         self.deepest.as_ref()
     }
@@ -196,7 +196,7 @@ impl<'a, S: Seen> Search<'a, S> {
             }
             Cursor::Unanswered { queue, due } => {
                 let is_requested = |at: &&u32| self.steps[**at as usize].invoked <= self.steps[due as usize].returned;
-                // Queues stand in the order of their first requests.
+                // Queues are sorted by their first invocation.
                 let Some(waiting) = self.queues.get(queue as usize).filter(|it| it.steps.first().filter(is_requested).is_some()) else {
                     return self.give_up(due);
                 };
@@ -260,7 +260,7 @@ impl<'a, S: Seen> Search<'a, S> {
         if deed.is_refused { self.store.may_refuse(&deed.effects) } else { self.store.apply(&deed.effects) }
     }
 
-    /// The steps whose calls stand before the first return.
+    /// The steps whose calls precede the first return.
     fn open(&self) -> impl Iterator<Item = u32> {
         let nodes = std::iter::successors(Some(self.next[HEAD as usize]), |node| self.next.get(*node as usize).copied());
         nodes.take_while(|node| *node <= self.steps.len() as u32).map(|node| node - 1)
@@ -277,8 +277,8 @@ impl<'a, S: Seen> Search<'a, S> {
         self.stack.last().map(|placed| &self.steps[placed.step as usize]).filter(|step| step.need == Need::Unanswered)
     }
 
-    /// Rule 3: whether `next` makes no use of the `unanswered` step just before it. If it overwrites all that the other
-    /// wrote, the order without that one is as good. If it touches none of its cells, that one can come later.
+    /// Rule 3: whether `next` is independent of the `unanswered` step just before it. If `next` overwrites all its
+    /// writes, `unanswered` can be omitted. If they share no cell, `unanswered` can come later.
     fn is_idle_before(&self, unanswered: &Step, next: &Step) -> bool {
         let (first, second) = (self.problem.deed(unanswered), self.problem.deed(next));
         let effects_on = |cell: u32| second.effects.iter().filter(move |(at, _)| *at == cell).map(|(_, effect)| *effect);
@@ -321,7 +321,7 @@ impl<'a, S: Seen> Search<'a, S> {
 
     fn count(&mut self, at: u32, change: i32) {
         let step = &self.steps[at as usize];
-        // No cell has this place, so no step is mistaken for one.
+        // No cell has this position, so a step never hashes like a cell.
         self.placed ^= scatter([at.into(), 0, u64::MAX]);
         self.required_left = self.required_left.wrapping_add_signed(if step.need == Need::Required { change as isize } else { 0 });
         if let Some(demand) = &mut self.demand {

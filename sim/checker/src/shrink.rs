@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 pub struct Excerpt {
     /// Positions in [`Problem::steps`], ascending.
     pub kept: Vec<usize>,
-    /// What the store holds when the first of them is requested.
+    /// The state of the store when the first kept step is invoked.
     pub start: Start,
 }
 
@@ -23,7 +23,7 @@ pub struct Excerpt {
 const ROOM: usize = 1_000_000;
 
 impl Excerpt {
-    /// All of the problem.
+    /// An excerpt that keeps every step.
     pub fn whole(problem: &Problem) -> Excerpt {
         Excerpt { kept: (0..answered(problem)).collect(), start: Start::Empty }
     }
@@ -101,7 +101,7 @@ pub fn with_writers(problem: &Problem, kept: &[usize]) -> BTreeSet<usize> {
                 let deed = problem.deed(&problem.steps[*at]);
                 deed.writes() && deed.effects.iter().any(|(_, effect)| effect.provides() == Some(value))
             };
-            // The last one before it; else the first one, which came too late.
+            // The last writer before the step; otherwise the first writer, which came too late.
             let writer = (0..problem.steps.len()).filter(provides).min_by_key(|at| {
                 let invoked = problem.steps[*at].invoked;
                 (invoked > reader.returned, invoked.abs_diff(reader.returned))

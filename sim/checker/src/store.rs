@@ -15,9 +15,9 @@ pub const NOBODY: u32 = u32::MAX - 1;
 /// The state of a key or a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cell {
-    /// The number of its value.
+    /// The ID of the current value.
     pub value: u32,
-    /// Its version; 0: not known.
+    /// The current version; 0 if unknown.
     pub version: u64,
     /// The cell of the session that holds it.
     pub holder: u32,
@@ -41,21 +41,21 @@ impl Cell {
 /// A condition or an effect on one cell. A version of 0 is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// It has this value.
+    /// Requires this value.
     Holds { value: u32, version: u64 },
-    /// It has this version, which readers saw with `value`; [`ANY`] if none did.
+    /// Requires this version, which readers saw with `value`; [`ANY`] if none did.
     HasVersion { version: u64, value: u32, or_is_absent: bool },
-    /// This session holds it.
+    /// Requires that this session holds the key.
     HeldBy(u32),
-    /// It gets this value.
+    /// Stores this value.
     Write { value: u32, version: u64 },
-    /// It is removed.
+    /// Removes the key.
     Delete,
-    /// This session locks it.
+    /// Locks the key for this session.
     Acquire(u32),
-    /// This session unlocks it.
+    /// Releases this session's lock.
     Release(u32),
-    /// This session has ended, and may have held it.
+    /// Ends this session, which may hold the key.
     Abandon { session: u32, deletes: bool },
 }
 
@@ -104,7 +104,7 @@ impl Fit {
 #[derive(Debug)]
 pub struct Store {
     cells: Vec<Cell>,
-    /// What each change replaced.
+    /// The previous content of each changed cell.
     undo: Vec<(u32, Cell)>,
     fingerprint: u128,
 }
@@ -115,7 +115,7 @@ impl Store {
         Store { cells, undo: Vec::new(), fingerprint: 0 }
     }
 
-    /// The cells as they are.
+    /// The current cells.
     pub fn cells(&self) -> &[Cell] {
         &self.cells
     }
@@ -135,7 +135,7 @@ impl Store {
         self.undo[mark..].iter().map(|(at, _)| *at)
     }
 
-    /// Whether the state is another one than at `mark`.
+    /// Whether the state differs from that at `mark`.
     pub fn differs_from(&self, mark: usize) -> bool {
         let changes = &self.undo[mark..];
         let is_first = |n: usize| changes[..n].iter().all(|(at, _)| *at != changes[n].0);

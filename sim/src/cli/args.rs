@@ -8,7 +8,7 @@ use std::str::FromStr;
 /// A flag that a command takes.
 #[derive(Debug, Clone, Copy)]
 pub struct Flag {
-    /// Its name without dashes.
+    /// The name without dashes.
     pub name: &'static str,
     /// The placeholder for its value in help; empty if it takes none.
     pub value: &'static str,

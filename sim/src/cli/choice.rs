@@ -41,7 +41,7 @@ pub fn in_turn(scenarios: &[Scenario], seed: u64) -> &Scenario {
     &scenarios[(seed % scenarios.len() as u64) as usize]
 }
 
-/// The plan that `FILE|SEED` names, and its file. `--plant` replaces what a file plants.
+/// The plan that `FILE|SEED` names, and its file. `--plant` overrides the file's planted fault.
 pub fn plan_of(args: &Args) -> Result<(Plan, Option<PathBuf>), Failure> {
     let [word] = &args.words[..] else { return Err("name one plan file, or one seed".into()) };
     if let Ok(seed) = word.parse() {

@@ -7,10 +7,10 @@ use super::{
 
 pub struct Command {
     pub name: &'static str,
-    /// Its positional arguments, as help shows them.
+    /// Positional arguments, as shown in help.
     pub words: &'static str,
     pub about: &'static str,
-    /// What follows its name in an example.
+    /// The arguments of the example in help.
     pub example: &'static str,
     pub flags: &'static [Flag],
     pub run: fn(&Args) -> Result<Exit, Failure>,

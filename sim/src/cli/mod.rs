@@ -53,7 +53,7 @@ impl Exit {
 /// Why a command could not do its work.
 #[derive(Debug)]
 enum Failure {
-    /// Its flags or words are wrong.
+    /// Invalid flags or arguments.
     Usage(String),
     /// A file, a process or a cluster could not be used.
     File(String),

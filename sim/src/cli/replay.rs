@@ -48,7 +48,7 @@ pub fn replay(args: &Args) -> Result<Exit, Failure> {
     Ok(Exit::of(report.has_passed()))
 }
 
-/// `node3=debug,n1=info`; a level alone is that of all other nodes.
+/// Parses `node3=debug,n1=info`. A bare level applies to all other nodes.
 fn logs_of(args: &Args, plan: &Plan) -> Result<Capture, String> {
     let read = |text: &str| {
         let (node, level) = text.split_once('=').unwrap_or(("all", text));

@@ -72,7 +72,7 @@ fn fresh_seeds(count: Option<u64>, format: &str) -> Range<u64> {
     first..count.map_or(u64::MAX, |count| first + count)
 }
 
-/// Prints a remark without disturbing host-readable output.
+/// Prints a remark without disturbing machine-readable output.
 fn remark(format: &str, line: &str) {
     if format == "human" { terminal::print(line) } else { eprintln!("{line}") }
 }

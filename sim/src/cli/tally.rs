@@ -43,7 +43,7 @@ impl Tally {
         ]
     }
 
-    /// What is printed in the end.
+    /// The final summary.
     pub fn summary(&self, scenario: &str) -> String {
         let counts: Vec<String> = self.counts.iter().map(|(name, n)| format!("{name} {n}")).collect();
         let Tally { done, wrong, virtual_seconds, events, .. } = self;

@@ -21,9 +21,9 @@ use tokio::sync::{mpsc, oneshot};
 /// Server or client agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It takes part in Raft.
+    /// A Raft peer.
     Server,
-    /// It forwards to servers.
+    /// An agent that forwards requests to servers.
     Client,
 }
 
@@ -48,33 +48,33 @@ impl Member {
             w.note(Topic::Cluster, format!("{} {why}", self.host));
             w.host(self.host).process
         });
-        // Nobody listens once the run is over.
+        // The receiver is gone once the run is over.
         let _ = self.exits.send((self.host, process));
     }
 }
 
 /// An agent that can be simulated.
 pub trait Agent: Clone + Send + Sync + 'static {
-    /// Why it did not start.
+    /// A startup failure.
     type Error: Display;
 
-    /// Starts it. Must be called on the host of `member`.
+    /// Starts the agent. Must be called on the host of `member`.
     fn start(member: Member) -> impl Future<Output = Result<Self, Self::Error>>;
 
-    /// Completes when it has stopped by itself. It is then restarted after a delay, as by a service manager.
+    /// Completes when the agent exits by itself. It is then restarted after a delay, as by a service manager.
     fn stopped(&self) -> impl Future<Output = ()>;
 
-    /// Shuts it down gracefully.
+    /// Shuts the agent down gracefully.
     fn stop(&self, mode: ShutdownMode) -> impl Future<Output = ()>;
 
-    /// Its term, if it is the leader.
+    /// The current term if this agent is the leader; otherwise `None`.
     fn leads(&self) -> Option<u64>;
 }
 
 /// How long an agent may take to leave, to drain its connections and to stop.
 const STOPS_WITHIN: Duration = Duration::from_secs(45);
 
-/// The agents that run, each with the number of its process.
+/// The running agents, each with its process number.
 type RunningAgents<A> = Arc<Mutex<BTreeMap<HostId, (u64, A)>>>;
 
 /// Creates the task that runs next to a host's agent.
@@ -135,12 +135,12 @@ impl<A: Agent> Cluster<A> {
         Cluster { nodes, faults, running }
     }
 
-    /// The agent on `host`, if its process lives and has come up.
+    /// The agent on `host`, if it is running and has finished startup.
     pub fn agent(&self, host: HostId) -> Option<A> {
         self.agents().remove(&host)
     }
 
-    /// Every agent whose process lives and has come up.
+    /// Every agent that is running and has finished startup.
     pub fn agents(&self) -> BTreeMap<HostId, A> {
         let running = self.running.lock().expect("no panic while held");
         let alive = |host: &HostId, process: u64| world::with(|w| w.host(*host).process == process);

@@ -22,7 +22,7 @@ const UDP_SIZE: u16 = 4096;
 pub enum DnsTransport {
     /// One datagram each way.
     Udp,
-    /// A connection of its own.
+    /// One TCP connection per query.
     Tcp,
 }
 

@@ -1,4 +1,4 @@
-//! What scenarios are built from: hosts and agents, clients, fault injection, the recovery phase, and a single run.
+//! Building blocks of scenarios: hosts and agents, clients, fault injection, the recovery phase, and a single run.
 
 mod certificates;
 pub mod cluster;

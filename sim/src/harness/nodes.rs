@@ -17,13 +17,13 @@ use tokio::sync::oneshot;
 /// The state of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// Its process runs.
+    /// The process is running.
     Running,
-    /// Its process is paused; its kernel keeps running.
+    /// The process is paused; the kernel keeps running.
     Frozen,
     /// The whole host is suspended.
     Suspended,
-    /// Its process is gone.
+    /// The process is not running.
     Dead,
 }
 
@@ -88,7 +88,7 @@ impl Nodes {
     pub fn stop(&self, host: HostId, mode: ShutdownMode) {
         self.change(host, |node| node.holds += 1);
         if let Some(signal) = self.change(host, |node| node.signal.take()) {
-            // One that has died meanwhile needs no signal.
+            // The process may have died in the meantime.
             let _ = signal.send(mode);
         }
     }

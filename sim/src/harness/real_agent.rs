@@ -42,10 +42,10 @@ pub struct RealAgent(pub muster::agent::Agent<Sim>);
 /// Why an agent did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum RealAgentError {
-    /// Its configuration was refused.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// It could not start.
+    /// Startup failed.
     #[error(transparent)]
     Start(#[from] StartError),
 }

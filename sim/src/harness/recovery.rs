@@ -19,7 +19,7 @@ const ELECTION_BOUND: Duration = Duration::from_millis(4_000);
 /// A server's Raft status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// Its current term.
+    /// The current Raft term.
     pub term: u64,
     /// Whether it is the leader.
     pub leads: bool,
@@ -32,10 +32,10 @@ pub trait Inspected: Agent {
     /// `None` on a client agent.
     fn raft_status(&self) -> Option<RaftStatus>;
 
-    /// Digest of its state.
+    /// A digest of the replicated state.
     fn state_digest(&self) -> Option<u128>;
 
-    /// Its gossip view of all members.
+    /// The liveness of every member, according to this agent's gossip.
     fn view(&self) -> BTreeMap<HostId, Liveness>;
 }
 
@@ -51,7 +51,7 @@ async fn until(condition: impl Fn() -> bool) -> Option<u64> {
     Some(now())
 }
 
-/// Waits for the cluster to converge. `prove` makes the requests that show that it serves.
+/// Waits for the cluster to converge. `prove` sends requests to show that it is available.
 pub async fn settle<A: Inspected, F>(cluster: &Cluster<A>, plan: &Plan, prove: impl FnOnce() -> F) -> Recovery
 where
     F: Future<Output = Vec<Trial>>,

@@ -66,7 +66,7 @@ impl Report {
         named.or_else(|| Planted::find(self.plan.planted?).ok()?.catch(&self.violations)).or(self.violations.first())
     }
 
-    /// The name of its plan file, without the extension.
+    /// The name of the plan file, without the extension.
     pub fn name(&self) -> String {
         let planted = self.plan.planted.map(|name| format!("-{name}")).unwrap_or_default();
         format!("{}{planted}-{}", self.plan.scenario, self.plan.seed)

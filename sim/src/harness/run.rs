@@ -18,7 +18,7 @@ use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-/// What a run produced, apart from the scenario's findings.
+/// The output of a run, apart from the scenario's findings.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Footprint {
     /// Hash of the whole trace.
@@ -27,7 +27,7 @@ pub struct Footprint {
     pub events: u64,
     /// Trace events by kind.
     pub by_kind: BTreeMap<&'static str, u64>,
-    /// Virtual time it took.
+    /// The run's duration in virtual time.
     pub lasted: Duration,
     /// Violations detected during the run.
     pub failures: Vec<Violation>,
@@ -43,7 +43,7 @@ pub struct Footprint {
     pub timeline: Option<Timeline>,
 }
 
-/// What to output of a run. None of it affects the run.
+/// Output options. None of them affects the run.
 #[derive(Default)]
 pub struct ViewOptions {
     /// The destination of text output.
@@ -61,7 +61,7 @@ pub struct ViewOptions {
 }
 
 impl ViewOptions {
-    /// Everything, if there is a `text` to write it to.
+    /// Enables all text output if `text` is given.
     pub fn of_all(text: Option<Box<dyn Write + Send>>) -> ViewOptions {
         let logs = Capture(text.iter().map(|_| (None, tracing::Level::DEBUG)).collect());
         ViewOptions { traces: text.is_some(), requests: text.is_some(), logs, text, ..ViewOptions::default() }
@@ -71,7 +71,7 @@ impl ViewOptions {
 /// The result of a simulation.
 #[derive(Debug)]
 pub struct FinishedRun<T> {
-    /// What it returned, or what it panicked with.
+    /// The scenario's return value, or its panic message.
     pub value: Result<T, String>,
     /// The trace hash, faults and journal.
     pub footprint: Footprint,
@@ -87,10 +87,10 @@ thread_local! {
 
 /// Runs `scenario` under `seed` in a thread of its own; trace lines go to `text`.
 ///
-/// A fresh thread, because thread-local caches of libraries would carry something from one run into the next.
+/// A fresh thread, because thread-local caches of libraries would leak state from one run into the next.
 ///
 /// # Panics
-/// If the operating system gives no thread.
+/// If the operating system cannot spawn a thread.
 pub fn simulate<T, F>(seed: u64, text: Option<Box<dyn Write + Send>>, scenario: impl FnOnce() -> F + Send + 'static) -> FinishedRun<T>
 where
     T: Send + 'static,
@@ -184,7 +184,7 @@ fn clear(runtime: Runtime, nodes: Vec<NodeId>) {
     world::with(|w| w.trace = Trace::new(None));
     runtime.block_on(async move {
         nodes.into_iter().for_each(|node| Handle::current().kill(node));
-        // Each is dropped when its turn comes.
+        // Each task is dropped when it is next scheduled.
         madsim::time::sleep(Duration::from_millis(1)).await;
     });
 }

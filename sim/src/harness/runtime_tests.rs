@@ -50,7 +50,7 @@ fn mend_both() {
     world::with(|w| (w.network.heal(A, B), w.network.heal(B, A)));
 }
 
-/// Sends `n` numbered datagrams from A to B, one a millisecond; those that arrived, in order.
+/// Sends `n` numbered datagrams from A to B, one per millisecond. Returns the numbers in order of arrival.
 async fn numbers_through(nodes: &Nodes, n: u32) -> Vec<u32> {
     let (tx, mut rx) = tokio::sync::mpsc::unbounded_channel();
     let ear = nodes.spawn(B, async move {
@@ -196,7 +196,7 @@ fn a_syn_to_a_host_without_power_is_silent_and_to_one_without_a_process_is_refus
     });
 }
 
-/// B accepts one connection and holds it; A reads until something happens, and says what and when.
+/// B accepts a connection and holds it open. Returns the result of A's read, and when it completed.
 async fn a_reads_from_b(nodes: &Nodes) -> impl Future<Output = (Result<usize, ErrorKind>, Duration)> {
     drop(nodes.spawn(B, async {
         let listener = Sim::tcp_listen(B.addr(PORT)).await.unwrap();
@@ -225,7 +225,7 @@ fn a_killed_process_ends_its_streams_at_once_but_not_through_a_partition() {
         nodes.crash(B, Crash::Process);
         let died = world_time();
         let (read, at) = reading.await;
-        // What B never read makes its kernel reset the stream rather than end it.
+        // Unread data makes B's kernel reset the stream instead of closing it.
         assert!(matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)), "{read:?}");
         assert!(at - died < Duration::from_millis(10));
     });

@@ -13,7 +13,7 @@ pub struct FinalState {
     pub server: HostId,
     /// The last entry it had applied.
     pub log: Index,
-    /// Its keys, sessions and timers.
+    /// The server's keys, sessions and timers.
     pub model: StateModel,
 }
 

@@ -43,13 +43,13 @@ impl Reference {
         &self.log
     }
 
-    /// What `key` was at `index`; `None`: no such key.
+    /// The entry of `key` at `index`; `None` if absent.
     pub fn at(&self, key: &str, index: Index) -> Option<Found> {
         let version = self.log.at(key, index)?;
         Some(Found { value: version.value.clone()?, modify: version.modify, create: version.create })
     }
 
-    /// Every key below `prefix` at `index`, by its bytes.
+    /// Every key below `prefix` at `index`, in byte order.
     pub fn below(&self, prefix: &str, index: Index) -> Vec<(Arc<str>, Found)> {
         let keys = self.log.keys().filter(|key| key.starts_with(prefix));
         keys.filter_map(|key| Some((key.clone(), self.at(key, index)?))).collect()

@@ -1,4 +1,4 @@
-//! R14: a healthy leader stays. A follower that receives nothing and keeps campaigning does not depose it.
+//! R14: a healthy leader keeps its role. A follower that receives nothing and keeps campaigning does not depose it.
 
 use super::catalog::exemptions::ELECTION;
 use crate::record::{Fault, InjectedFault, Record, Violation};

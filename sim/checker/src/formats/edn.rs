@@ -25,13 +25,13 @@ impl<'a> Edn<'a> {
         entries.chunks_exact(2).find(|entry| matches!(entry[0], Edn::Atom(key) if key == keyword)).map_or(&Edn::Nil, |entry| &entry[1])
     }
 
-    /// Its two values, if it is a list of two.
+    /// The two elements, if this is a list of two.
     pub fn pair(&self) -> Option<(&Edn<'a>, &Edn<'a>)> {
         let Edn::List(values) = self else { return None };
         if let [first, second] = &values[..] { Some((first, second)) } else { None }
     }
 
-    /// Its value, if it is a non-negative integer.
+    /// The value of a non-negative integer; otherwise `None`.
     pub fn number(&self) -> Option<u64> {
         if let Edn::Atom(text) = self { text.trim_end_matches('N').parse().ok() } else { None }
     }

@@ -131,7 +131,7 @@ struct Pairing<'e, 'a> {
     failed_cas: FailedCas,
     /// Values are `[key value]`: Jepsen's independent registers.
     has_keys: bool,
-    /// Within that they are `[version value]`. These versions are per key, and are not checked.
+    /// Values (after any key) are `[version value]`. These versions are per key, and are not checked.
     has_versions: bool,
     recording: Recording,
 }

@@ -29,9 +29,9 @@ pub struct LineError {
 #[derive(Debug, thiserror::Error)]
 #[error("{path}: {reason}")]
 pub struct FileError {
-    /// The file.
+    /// The path that was being loaded.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// Why loading failed.
     pub reason: String,
 }
 
@@ -41,9 +41,9 @@ pub struct FileError {
 pub struct FaultSpan {
     /// A description of the fault.
     pub fault: String,
-    /// When it began.
+    /// When the fault was injected.
     pub from: Nanos,
-    /// When it ended; `None`: it never did.
+    /// When the fault ended; `None` if it never did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Nanos>,
 }
@@ -51,7 +51,7 @@ pub struct FaultSpan {
 /// The contents of a history file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recording {
-    /// The operations.
+    /// The client operations to check.
     pub history: History,
     /// Faults injected during the recording.
     pub faults: Vec<FaultSpan>,
@@ -97,13 +97,13 @@ impl Recording {
         if recording.history.operations.is_empty() { Err(refuse("holds no operation".to_owned())) } else { Ok(recording) }
     }
 
-    /// Writes it as JSON lines.
+    /// Writes the recording as JSON lines.
     pub fn write(&self, mut to: impl Write) -> io::Result<()> {
         write_lines(&self.history, &mut to)?;
         self.faults.iter().try_for_each(|fault| jsonl::write_line(fault, &mut to))
     }
 
-    /// Checks it by indexes and by search. A stale read only has to return a value that was written.
+    /// Runs the index-guided check and the search. A stale read only has to return a value that was written.
     pub fn check(&self, budget: Budget) -> Report {
         let mut report = check(&self.history, None, budget);
         report.broken = report.broken.or_else(|| crate::stale::invented(&self.history));

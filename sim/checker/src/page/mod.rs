@@ -27,15 +27,15 @@ const MAX_TEXT_LEN: usize = 20_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Shade {
-    /// A stale read, or a request that the checker does not check.
+    /// A stale read, or another request that the checker skips.
     Unjudged,
-    /// It completed, and is consistent with the history.
+    /// A completed request that is consistent with the history.
     Answered,
-    /// It certainly had no effect.
+    /// A request that certainly had no effect.
     Failed,
-    /// Its outcome is unknown.
+    /// A request with an unknown outcome.
     Unknown,
-    /// The search did not decide its key.
+    /// A request on a key that the search left undecided.
     Undecided,
     /// A server in the follower role.
     Follower,
@@ -43,9 +43,9 @@ pub enum Shade {
     Candidate,
     /// A server in the leader role.
     Leader,
-    /// It is a part of the counterexample.
+    /// An operation of the counterexample.
     Involved,
-    /// It cannot be linearized.
+    /// The operation that cannot be linearized.
     Violation,
 }
 
@@ -61,17 +61,17 @@ pub enum Lane {
 /// An interval on a lane.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bar {
-    /// Where it is drawn.
+    /// The row that the bar is drawn in.
     pub lane: Lane,
     /// The node that received the request, on whose lane it appears as a thin line.
     pub asked: Option<Lane>,
-    /// When it began.
+    /// The start of the interval.
     pub from: Nanos,
-    /// When it ended; `None`: it never did.
+    /// The end of the interval; `None` if it never ended.
     pub to: Option<Nanos>,
-    /// Its colour.
+    /// The colour, which encodes the outcome or Raft role.
     pub shade: Shade,
-    /// Its label.
+    /// A description of the operation or role.
     pub text: String,
 }
 
@@ -82,14 +82,14 @@ pub struct Message {
     pub from: (Lane, Nanos),
     /// Receiver and time of arrival; `None` if it was lost.
     pub to: (Lane, Option<Nanos>),
-    /// Its label.
+    /// A description of the message.
     pub text: String,
 }
 
 /// The contents of a page.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Its heading.
+    /// The heading of the page.
     pub title: String,
     /// The verdict and its reasons.
     pub text: String,
@@ -97,9 +97,9 @@ pub struct Page {
     pub clock: Clock,
     /// Operations and roles.
     pub bars: Vec<Bar>,
-    /// Messages.
+    /// Messages between nodes.
     pub messages: Vec<Message>,
-    /// Faults.
+    /// Faults, drawn as bands.
     pub faults: Vec<FaultSpan>,
     /// The time span of the violation.
     pub violation: Option<(Nanos, Nanos)>,

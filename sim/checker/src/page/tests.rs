@@ -26,7 +26,7 @@ fn a_long_history_fits_and_keeps_its_violation_and_its_text_stays_text() {
     assert!(content["summed"].as_u64() > Some(0) && content["faults"][0][2] == "start");
 }
 
-/// Presses the buttons, and leaves in the title what it saw after each: the range, and the pixels of the violation.
+/// A script that presses each button, then records the visible range and the violation's pixels in the title.
 const VISITOR: &str = r#"<script>
 const look = (button) => {
   element(button).click();

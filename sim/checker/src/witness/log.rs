@@ -22,7 +22,7 @@ pub enum Change {
 pub struct Written {
     /// The command's index.
     pub index: Index,
-    /// The key.
+    /// The key that the command targets.
     pub key: Arc<str>,
     /// The requested change.
     pub change: Change,
@@ -43,16 +43,16 @@ pub enum Coverage {
 /// One version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// Its `ModifyIndex`.
+    /// The `ModifyIndex` of this version.
     pub modify: Index,
-    /// Its `CreateIndex`; 0 if not known.
+    /// The key's `CreateIndex`; 0 if unknown.
     pub create: Index,
     /// The value; `None`: no such key.
     pub value: Option<Arc<str>>,
 }
 
 impl Version {
-    /// Whether it is what a read found.
+    /// Whether a read's result matches this version.
     pub(super) fn is(&self, found: &Found) -> bool {
         self.modify == found.modify && self.create == found.create && self.value.as_ref() == Some(&found.value)
     }
@@ -131,8 +131,7 @@ impl Log {
         versions.push(Version { modify: written.index, create, value });
     }
 
-    /// As much of the log as the readers of `history` saw. An error if two of them saw different things under one
-    /// index.
+    /// The part of the log that the reads in `history` reveal. Fails if two of them disagree about one index.
     pub fn observed(history: &History) -> Result<Log, Broken> {
         let mut log = Log::empty(Coverage::Observed);
         let mut seen: Table<&Arc<str>, Vec<Version>> = Table::default();
@@ -160,7 +159,7 @@ impl Log {
         self.versions.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// What `key` was at `index`, if it had been anything by then.
+    /// The version of `key` at `index`; `None` before its first write.
     pub fn at(&self, key: &str, index: Index) -> Option<&Version> {
         let versions = self.of(key);
         versions[..versions.partition_point(|v| v.modify <= index)].last()
@@ -182,12 +181,12 @@ impl Log {
 pub struct Bookmarks<'a>(Table<&'a str, (&'a [Version], usize)>);
 
 impl<'a> Bookmarks<'a> {
-    /// At the beginning of every key.
+    /// Starts at the first version of every key.
     pub fn new(log: &'a Log) -> Bookmarks<'a> {
         Bookmarks(log.versions.iter().map(|(key, versions)| (&**key, (&versions[..], 0))).collect())
     }
 
-    /// The version of `key` that `index` made, and the next one.
+    /// The version of `key` written at `index`, and the next one.
     pub fn find(&mut self, key: &str, index: Index) -> Option<(&'a Version, Option<&'a Version>)> {
         let (versions, last) = self.0.get_mut(key)?;
         let near = (last.saturating_sub(1)..versions.len().min(*last + 4)).find(|at| versions[*at].modify == index);

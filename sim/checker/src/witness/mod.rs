@@ -35,7 +35,7 @@ pub enum Law {
 }
 
 impl Law {
-    /// Its id and name, as reports show it.
+    /// The invariant's ID and name, as shown in reports.
     pub fn id(self) -> &'static str {
         match self {
             Law::AcknowledgedIsCommitted => "R9-acknowledged-is-committed",

@@ -9,9 +9,9 @@ use crate::history::{Action, Found, Headers, History, Operation, Outcome};
 /// The possible positions of one operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// Nothing is known.
+    /// No constraint on the position.
     Anywhere,
-    /// It is the entry at this index.
+    /// Exactly the entry at this index.
     At(Index),
     /// After the entry at `from` (or any later one) and before the entry at `until`.
     Within {
@@ -33,7 +33,7 @@ pub struct Positions<'a> {
 }
 
 impl<'a> Positions<'a> {
-    /// Places all operations, and checks on the way that what they saw is in the log.
+    /// Places all operations, and checks that their results are in the log.
     pub fn new(history: &'a History, log: &'a Log, writers: &Writers) -> Result<Positions<'a>, Broken> {
         let mut positions =
             Positions { history, log, bookmarks: Bookmarks::new(log), places: Vec::with_capacity(history.operations.len()) };

@@ -19,7 +19,7 @@ pub fn check(history: &History, writers: &Writers) -> Result<(), Broken> {
     let mut swaps: Vec<(&str, Reverse<Index>, Nanos, usize)> = swaps.collect();
     swaps.sort_unstable();
     for of_key in swaps.chunk_by(|a, b| a.0 == b.0) {
-        // Of those over a higher index, the one that was answered first.
+        // Of the swaps on a higher index, the one that returned first.
         let mut first = of_key[0];
         for (above, swap) in of_key.iter().zip(&of_key[1..]) {
             let other = if above.1 == swap.1 { Some(above.3) } else { (first.2 < history.operations[swap.3].invoked).then_some(first.3) };

@@ -7,12 +7,12 @@ use crate::history::{History, Operation, Outcome, Verb};
 
 /// The requests that write a unique value: no other request writes it under that key.
 pub struct Writers {
-    /// By position in the history: `None` if it is no such request, else the index of its write, 0 if the log has none.
+    /// By position in the history: the index of the write, 0 if the log has none, `None` if the value is not unique.
     own: Vec<Option<Index>>,
 }
 
 impl Writers {
-    /// Finds them in a history, and their values in the log.
+    /// Finds the unique writes of a history, and their values in the log.
     pub fn of(history: &History, log: &Log) -> Writers {
         // Merging two sorted lists of hashes is faster than filling a table of a million values.
         let (mut own, mut asked) = (vec![None; history.operations.len()], Vec::new());

@@ -28,7 +28,7 @@ pub struct KvClient {
     pub client: u32,
     /// The connection that requests use.
     pub connection: Connection,
-    /// Where requests and answers are recorded.
+    /// Records requests and responses.
     pub recorder: HistoryRecorder,
     /// Timeout per request.
     pub timeout: Duration,
@@ -145,7 +145,7 @@ impl KvClient {
     }
 }
 
-/// What to list.
+/// The form of a prefix read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listing {
     /// Keys with their entries.

@@ -13,17 +13,17 @@ use hyper_util::rt::TokioIo;
 use muster::runtime::{self, Runtime};
 use std::time::Duration;
 
-/// The port agents answer HTTP on.
+/// The agents' HTTP port.
 pub const HTTP_PORT: u16 = 8500;
 
 /// A complete HTTP response.
 #[derive(Debug, Clone)]
 pub struct Reply {
-    /// The status code.
+    /// The HTTP status code.
     pub status: u16,
-    /// The headers.
+    /// The response headers.
     pub headers: HeaderMap,
-    /// The body.
+    /// The body, read to its end.
     pub body: Bytes,
 }
 
@@ -47,7 +47,7 @@ fn preview(body: &[u8]) -> String {
 pub enum NoReply {
     /// There was no connection, so the request never left.
     NotSent,
-    /// It may have arrived.
+    /// The request may have reached the agent.
     Unknown,
 }
 
@@ -60,9 +60,9 @@ pub struct Connection {
 /// A streaming response.
 pub struct ResponseStream {
     to: HostId,
-    /// The status code.
+    /// The HTTP status code.
     pub status: u16,
-    /// The headers.
+    /// The response headers.
     pub headers: HeaderMap,
     body: Incoming,
     /// Dropping it would end the stream.

@@ -24,9 +24,9 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flaw {
     None,
-    /// Now and then a read is answered from before the last write.
+    /// Some reads miss the last write.
     OldRead,
-    /// Now and then a write is acknowledged and forgotten.
+    /// Some writes are acknowledged but dropped.
     LostWrite,
     /// Conditions are ignored.
     BlindCas,

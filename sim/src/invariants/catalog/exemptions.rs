@@ -25,17 +25,17 @@ pub struct Exemptions<'a> {
     quorum_outages: Vec<(Nanos, Nanos)>,
 }
 
-/// Whether elections are an exemption.
+/// Whether an election exempts from the invariant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strictness {
-    /// They are: the invariant is a time limit.
+    /// Elections exempt: the invariant is a time limit.
     Bound,
-    /// They are not: the invariant is a safety property.
+    /// Elections do not exempt: the invariant is a safety property.
     Never,
 }
 
 impl<'a> Exemptions<'a> {
-    /// Derives them from the injected faults.
+    /// Derives the exemptions from the injected faults.
     pub fn of(seen: &'a CatalogObservations) -> Exemptions<'a> {
         Exemptions { seen, quorum_outages: quorum_outages(seen) }
     }
@@ -51,7 +51,7 @@ impl<'a> Exemptions<'a> {
         !self.quorum_outages.iter().any(|(begin, end)| meets(*begin, *end)) && !self.seen.injected.iter().any(injected)
     }
 
-    /// Whether a fault may have led to an election shortly before or within.
+    /// Whether a fault may have caused an election in or shortly before `from..to`.
     fn elects(&self, injected: &InjectedFault, from: Nanos, to: Nanos) -> bool {
         let near = |at: Nanos| at <= to && at.saturating_add(ELECTION) >= from;
         let servers = injected.hosts.iter().any(|host| self.seen.servers.contains(host));
@@ -64,7 +64,8 @@ fn concerns(injected: &InjectedFault, host: HostId) -> bool {
     injected.fault.harms() && (injected.hosts.is_empty() || injected.hosts.contains(&host))
 }
 
-/// Periods in which the healthy servers were no quorum. A server counts as unhealthy for a while after its fault.
+/// Periods in which the healthy servers did not form a quorum. A server counts as unhealthy for a while after its
+/// fault.
 fn quorum_outages(seen: &CatalogObservations) -> Vec<(Nanos, Nanos)> {
     let hits = |injected: &&InjectedFault| injected.fault.harms() && injected.hosts.iter().any(|host| seen.servers.contains(host));
     let hits: Vec<(Nanos, Nanos, &InjectedFault)> = seen

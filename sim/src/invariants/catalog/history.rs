@@ -16,9 +16,9 @@ type Pair = (Option<Arc<CatalogNode>>, Option<Arc<CatalogNode>>);
 
 struct CatalogStep {
     index: Index,
-    /// The catalog after it.
+    /// The catalog after this command.
     catalog: Catalog,
-    /// The nodes it changed.
+    /// The nodes that the command changed.
     changed: Vec<Pair>,
 }
 
@@ -52,7 +52,7 @@ impl History {
             let first = first_applied.entry(entry.index).or_insert(entry.at);
             *first = entry.at.min(*first);
             let line = progress.entry(entry.server).or_default();
-            // A restarted server applies some of it again.
+            // A restarted server applies some entries again.
             if line.last().is_none_or(|(_, index)| *index < entry.index) {
                 line.push((entry.at, entry.index));
             }

@@ -26,7 +26,7 @@ const CATCHING_UP: Nanos = 40_000_000_000;
 fn disagreement(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>, lookup: &ObservedLookup) -> Option<Violation> {
     let from = least_index(seen, history, lookup);
     let known = |index: Index| history.first_applied(index).is_some_and(|at| at <= lookup.returned);
-    // Its state at `from`, and every later one that it may have reached.
+    // The state at `from`, and every later one that the agent may have reached.
     let later = history.states().filter(|(index, _)| *index > from && known(*index)).map(|(_, catalog)| catalog);
     let since = lookup.invoked.checked_sub(CATCHING_UP);
     let is_calm = since.is_some_and(|since| {

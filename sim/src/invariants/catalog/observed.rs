@@ -32,9 +32,9 @@ pub struct CatalogObservations {
     pub reads: Vec<ObservedRead>,
     /// Completed DNS lookups.
     pub lookups: Vec<ObservedLookup>,
-    /// Faults.
+    /// The injected faults.
     pub injected: Vec<InjectedFault>,
-    /// Processes started.
+    /// Process starts.
     pub boots: Vec<Boot>,
     /// Responses that do not have Consul's shape.
     pub malformed: Vec<Malformed>,
@@ -66,7 +66,7 @@ pub struct Instance {
     pub id: Arc<str>,
     /// The service name.
     pub service: Arc<str>,
-    /// Its health check.
+    /// The instance's health check.
     pub probe: Probe,
 }
 
@@ -99,9 +99,9 @@ pub struct Heartbeat {
 /// An operation on an instance, sent to its agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InstanceOp {
-    /// Register it, with tags of this number.
+    /// Registers the instance, with tags derived from this number.
     Register(u32),
-    /// Deregister it.
+    /// Deregisters the instance.
     Deregister,
     /// Turn maintenance mode on.
     MaintenanceOn,
@@ -157,7 +157,7 @@ pub struct ObservedRead {
     pub subject: Subject,
     /// The consistency mode.
     pub staleness: Staleness,
-    /// `index=`; 0 for one that does not wait.
+    /// `index=`; 0 for a non-blocking read.
     pub after: Index,
     /// `wait=`, in nanoseconds.
     pub wait: Nanos,
@@ -176,7 +176,7 @@ pub struct ObservedRead {
 pub struct ObservedLookup {
     /// The agent that received the request.
     pub asked: HostId,
-    /// The service.
+    /// The queried service name.
     pub service: Arc<str>,
     /// When the request was sent.
     pub invoked: Nanos,
@@ -191,7 +191,7 @@ pub struct ObservedLookup {
 pub struct Union {
     /// When the last fault ended.
     pub from: Nanos,
-    /// When they agreed; `None` if they never did.
+    /// When the catalog matched the agents; `None` if it never did.
     pub agreed: Option<Nanos>,
     /// The differences at the last comparison, one sentence each.
     pub differences: Vec<String>,

@@ -13,9 +13,9 @@ use std::sync::Arc;
 pub struct CatalogNode {
     /// The node's own row.
     pub node: NodeSpec,
-    /// Its instances by id.
+    /// Service instances by ID.
     pub services: BTreeMap<String, ServiceSpec>,
-    /// Its checks by id.
+    /// Health checks by ID.
     pub checks: BTreeMap<String, CheckSpec>,
 }
 
@@ -106,7 +106,7 @@ impl Catalog {
         catalog_node.services.contains_key(service).then(|| catalog_node.all_pass(service))
     }
 
-    /// `node:port` of every instance of a service that is not critical, sorted: what DNS answers.
+    /// The expected DNS response: the sorted `node:port` of every non-critical instance of a service.
     pub fn named(&self, service: &str) -> Vec<String> {
         let mut lines: Vec<String> = self.nodes.values().flat_map(|catalog_node| catalog_node.named(service)).collect();
         lines.sort();

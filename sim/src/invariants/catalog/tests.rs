@@ -45,8 +45,7 @@ fn written(at: u64, index: u64, command: CatalogCommand) -> Vec<CatalogWrite> {
         .to_vec()
 }
 
-/// An HTTP instance of three servers' catalog, passing from 60 s, whose endpoint breaks at 100 s and is detected at 101
-/// s.
+/// Three servers and an instance with an HTTP check: passing from 60 s, broken at 100 s, detected at 101 s.
 fn http() -> CatalogObservations {
     let probe = Probe::Http { interval: Duration::from_secs(1), timeout: Duration::from_millis(500) };
     CatalogObservations {
@@ -60,7 +59,7 @@ fn http() -> CatalogObservations {
     }
 }
 
-/// The same with a TTL of 4 s, fed every second from 60 s to 100 s.
+/// The same with a TTL of 4 s, updated every second from 60 s to 100 s.
 fn ttl() -> CatalogObservations {
     let beat = |second: u64| Heartbeat {
         instance: 0,

@@ -23,7 +23,7 @@ pub fn at_least(span: Nanos) -> Nanos {
 pub struct GroundTruth<'a> {
     /// Index into [`CatalogObservations::instances`].
     pub number: usize,
-    /// The instance.
+    /// The instance as registered.
     pub instance: &'a Instance,
     seen: &'a CatalogObservations,
 }
@@ -31,11 +31,11 @@ pub struct GroundTruth<'a> {
 /// A period in which an instance was truly unhealthy or deregistered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnhealthySpan {
-    /// When it began.
+    /// When the instance became unhealthy.
     pub from: Nanos,
     /// The deadline by which every view must reflect it.
     pub seen_by: Nanos,
-    /// When it may have ended.
+    /// When it may have recovered.
     pub to: Nanos,
     /// The cause, for messages.
     pub why: String,
@@ -47,7 +47,7 @@ pub struct UnhealthySpan {
 pub const SPREAD: Nanos = 1_000_000_000;
 
 impl<'a> GroundTruth<'a> {
-    /// One for each instance.
+    /// The ground truth of every instance.
     pub fn all(seen: &'a CatalogObservations) -> impl Iterator<Item = GroundTruth<'a>> {
         seen.instances.iter().enumerate().map(move |(number, instance)| GroundTruth { number, instance, seen })
     }
@@ -56,13 +56,13 @@ impl<'a> GroundTruth<'a> {
         self.seen.behavior_changes.iter().filter(|turn| turn.instance == self.number).map(|turn| (turn.at, turn.behavior)).collect()
     }
 
-    /// Its TTL updates.
+    /// The instance's TTL updates.
     pub fn heartbeats(&self) -> impl Iterator<Item = &'a Heartbeat> {
         let number = self.number;
         self.seen.heartbeats.iter().filter(move |heartbeat| heartbeat.instance == number)
     }
 
-    /// The requests about it.
+    /// The requests to the agent about this instance.
     pub fn orders(&self) -> impl Iterator<Item = &'a InstanceRequest> {
         let number = self.number;
         self.seen.orders.iter().filter(move |order| order.instance == number)
@@ -108,7 +108,7 @@ impl<'a> GroundTruth<'a> {
 
     /// The gaps between heartbeats that may have arrived. Registering again also restarts the TTL.
     fn silent(&self) -> Vec<UnhealthySpan> {
-        // One without a response may arrive until shortly after its sender gave up.
+        // An unanswered heartbeat may arrive until shortly after its sender timed out.
         let late = |beat: &Heartbeat| beat.over + if beat.outcome == Outcome::Unknown { SPREAD } else { 0 };
         let beats = self.heartbeats().filter(|beat| beat.outcome != Outcome::Failed).map(|beat| (beat.invoked, late(beat)));
         let registered = self.orders().filter(|order| matches!(order.action, InstanceOp::Register(_)));

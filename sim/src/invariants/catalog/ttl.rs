@@ -34,7 +34,8 @@ pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
     found
 }
 
-/// It expired despite an update within its TTL. If a new process `resumed` it, the update came before the restart.
+/// Detects an expiry despite an update within the TTL. If a new process `resumed` the check, the update preceded the
+/// restart.
 fn early(
     truth: &GroundTruth<'_>,
     ttl: Duration,
@@ -70,7 +71,7 @@ fn early(
     })
 }
 
-/// It did not expire although it had no update for its TTL plus one iteration.
+/// Detects a check that has not expired one TTL plus one iteration after its last update.
 fn late(
     seen: &CatalogObservations,
     truth: &GroundTruth<'_>,

@@ -38,7 +38,7 @@ fn mixed(observed_read: &ObservedRead, history: &History) -> Option<Violation> {
     })
 }
 
-/// It kept blocking although the result had differed from the client's for a while.
+/// Detects a query that kept blocking although its result had changed a while ago.
 fn missed(seen: &CatalogObservations, observed_read: &ObservedRead, history: &History, exemptions: &Exemptions<'_>) -> Option<Violation> {
     let applied = |index| {
         let anywhere = || history.first_applied(index).unwrap_or(Nanos::MAX);

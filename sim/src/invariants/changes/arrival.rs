@@ -1,4 +1,4 @@
-//! W4: once the faults have stopped, every change reaches every follower.
+//! W4: once the faults have stopped, every change reaches every subscriber.
 
 use super::observed::{ChangeObservations, FeedEvent};
 use super::past::ChangeHistory;

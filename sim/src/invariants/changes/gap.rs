@@ -1,12 +1,12 @@
-//! W2: a gap is reported only to a follower that missed something: the change history starts after its position, and it
-//! resumes within that history. Or its position never existed, and it restarts at the current index.
+//! W2: a gap is reported only to a subscriber that missed something: the change history starts after its position, and
+//! it resumes within that history. Or its position never existed, and it restarts at the current index.
 
 use super::future::Reached;
 use super::observed::{FeedEvent, FollowedStream};
 use crate::checker::Nanos;
 use crate::record::Violation;
 
-/// The longest delay between checking a follower's position and reporting the gap.
+/// The longest delay between checking a subscriber's position and reporting the gap.
 const CHECKED_WITHIN: Nanos = 10_000_000_000;
 
 pub(super) fn violations(streams: &[FollowedStream], reached: &Reached) -> Vec<Violation> {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// All observations of the `changes` scenario.
 #[derive(Debug, Clone, Default)]
 pub struct ChangeObservations {
-    /// Streams that were followed, each follower's in their order.
+    /// The change streams, in order for each subscriber.
     pub streams: Vec<FollowedStream>,
     /// Attempts to resume at an index.
     pub named: Vec<ResumeRequest>,
@@ -35,10 +35,10 @@ pub struct ChangeObservations {
     pub end: Nanos,
 }
 
-/// The events that one follower received on one connection.
+/// The events that one subscriber received on one connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FollowedStream {
-    /// The follower's number.
+    /// The subscriber's number.
     pub follower: u64,
     /// The agent that served the stream.
     pub asked: HostId,
@@ -48,9 +48,9 @@ pub struct FollowedStream {
     pub from: Index,
     /// The events with their arrival times.
     pub events: Vec<(Nanos, FeedEvent)>,
-    /// When the stream went idle, if the follower gave up because of that.
+    /// When the stream went idle, if the subscriber gave up because of that.
     pub silent: Option<Nanos>,
-    /// When it stopped listening.
+    /// When the subscriber stopped reading.
     pub until: Nanos,
 }
 
@@ -81,7 +81,7 @@ pub enum ResumeResult {
 /// An event of a change stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FeedEvent {
-    /// What one command changed.
+    /// The changes of one command.
     Change {
         /// The event's id.
         id: Index,
@@ -92,7 +92,7 @@ pub enum FeedEvent {
     },
     /// A keep-alive: all changes up to its index were sent.
     Alive {
-        /// That index.
+        /// The index that the stream has reached.
         id: Index,
     },
     /// The next changes have been evicted from the history.
@@ -123,12 +123,12 @@ pub struct KeyRow {
     pub session: Option<SessionId>,
 }
 
-/// A follower's full read after a gap.
+/// A subscriber's full read after a gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reread {
     /// The key prefix.
     pub prefix: String,
-    /// The index at which the follower resumes.
+    /// The index at which the subscriber resumes.
     pub resume: Index,
     /// The entries that it read.
     pub rows: BTreeMap<String, KeyRow>,
@@ -169,7 +169,7 @@ pub struct Saved {
     pub index: Index,
     /// Digest of the state in it.
     pub state: u128,
-    /// Its keys and sessions.
+    /// The keys and sessions in the archive.
     pub model: StateModel,
 }
 

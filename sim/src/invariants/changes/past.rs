@@ -7,7 +7,7 @@ use crate::record::observation::Applied;
 use muster::model::Index;
 use std::collections::BTreeMap;
 
-/// What one command changed.
+/// The changes of one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeStep {
     /// When it was first applied.

@@ -1,4 +1,4 @@
-//! W1: a follower receives every change after its position exactly once, in log order, with the keys of a command in
+//! W1: a subscriber receives every change after its position exactly once, in log order, with the keys of a command in
 //! one event, and never across a restore.
 //!
 //! Each connection names its starting position, so checking connections separately covers reconnects too.

@@ -52,7 +52,7 @@ impl Log {
     }
 }
 
-/// a=1 at 5, b=2 at 6, c outside of the prefix at 7, a=3 and b gone together at 8.
+/// a=1 at 5, b=2 at 6, c (outside the prefix) at 7, and a=3 with the deletion of b at 8.
 fn story() -> Log {
     let mut log = Log::default();
     for command in [put("s/a", "1"), put("s/b", "2"), put("t/c", "0")] {

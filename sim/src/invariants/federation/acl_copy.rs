@@ -1,5 +1,5 @@
 //! X4: at every moment a secondary's policies, roles and global tokens are the primary's at the index that it reports,
-//! and that index never goes back. After recovery it is the latest.
+//! and that index never decreases. After recovery it is the latest.
 
 use super::{Breach, WanHistory};
 use crate::record::HostId;

@@ -29,13 +29,13 @@ pub enum WanOp {
     Write,
     /// A default read of the key `own`.
     Read,
-    /// The same with `?stale`.
+    /// A read of `own` with `?stale`.
     StaleRead,
-    /// The same as a blocking query.
+    /// A blocking query on `own`.
     Wait,
     /// A new key below `queue/` with this value.
     Append(u64),
-    /// The prepared query.
+    /// An execution of the prepared query.
     Execute,
     /// A change of ACLs that may need the primary.
     Acl,
@@ -63,13 +63,13 @@ pub struct WanCall {
 /// A fault, at the level of datacenters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WanTrouble {
-    /// Nothing gets from the first datacenter to the second.
+    /// A one-way partition from the first datacenter to the second.
     Cut(u8, u8),
-    /// All its servers are down.
+    /// All servers of the datacenter are down.
     Away(u8),
-    /// One server of it is frozen.
+    /// One server of the datacenter is frozen.
     OneFrozen(u8),
-    /// It has lost its leader.
+    /// The datacenter has lost its leader.
     Election(u8),
 }
 

@@ -1,4 +1,4 @@
-//! X5: after a heal every server has all nine alive in its WAN pool, at the addresses that they have now.
+//! X5: after a heal, every server's WAN pool shows all nine servers alive at their current addresses.
 
 use super::Breach;
 use crate::record::HostId;

@@ -10,7 +10,7 @@ const FIRST_MILLIS: u64 = 3_000;
 const LATER_MILLIS: u64 = 25;
 /// The longest round trip, and what one frozen server may add.
 const HEDGED_MILLIS: u64 = 200 + 250 + LATER_MILLIS;
-/// A dial that began before the heal, the next ping, and a lost segment.
+/// Covers a dial that began before the heal, the next ping, and a lost segment.
 const BACK_WITHIN: u64 = 5_000 * MILLISECOND;
 /// After a longer partition gossip may have reaped the other side, which is then redialled once a minute.
 const SHORT_CUT: u64 = 50_000 * MILLISECOND;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Why a session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// Nobody renewed it.
+    /// The TTL ran out without a renewal.
     Expired,
     /// It was destroyed, or invalidated by its node or a check.
     Otherwise,
@@ -25,7 +25,7 @@ pub struct Ended {
     pub index: Index,
     /// When that was first applied.
     pub at: Nanos,
-    /// What ended it.
+    /// Why the session ended.
     pub cause: Cause,
 }
 
@@ -66,7 +66,7 @@ pub struct Replay {
     pub orphaned: Vec<(LockToken, Index, Nanos)>,
     /// Locks that a server granted, with the entry and its time.
     pub given: Vec<(Key, Index, Nanos)>,
-    /// From when to when each lock was held, by its token.
+    /// The interval in which each lock was held, by token.
     spans: BTreeMap<LockToken, (Nanos, Nanos)>,
 }
 
@@ -124,7 +124,7 @@ impl Replay {
         }
     }
 
-    /// From when to when the lock of `token` was held; `None`: never.
+    /// The interval in which the lock of `token` was held; `None` if it never was.
     pub fn span(&self, token: &LockToken) -> Option<(Nanos, Nanos)> {
         self.spans.get(token).copied()
     }

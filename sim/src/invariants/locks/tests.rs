@@ -71,7 +71,7 @@ fn took(yes: bool) -> Reply {
     Reply::Took(yes)
 }
 
-/// Two sessions; the first has the lock from 12 to 14, the second from 15.
+/// Two sessions: the first holds the lock from 12 to 14, the second from 15.
 fn story() -> Vec<Applied> {
     vec![
         applied(10, create(1), Reply::Done),
@@ -187,7 +187,7 @@ fn brief(at: Nanos, value: Option<&str>, outcome: Outcome) -> KeyRefresh {
     KeyRefresh { key: key("b"), ttl, value: value.map(str::to_owned), invoked: at * SECOND, over: at * SECOND + SECOND / 2, outcome }
 }
 
-/// A key with a TTL of 4 s, written at 10 s; it goes at `at`.
+/// A key with a TTL of 4 s, written at 10 s, that expires at `at`.
 fn lapsing(at: Index) -> Vec<Applied> {
     let ttl = Duration::from_secs(4);
     let put = KvCommand::PutFor { key: key("b"), value: "v".into(), flags: 0, condition: Condition::Always, ttl };

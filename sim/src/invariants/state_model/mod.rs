@@ -41,7 +41,7 @@ pub struct StateModel {
     /// The index at which each timer started, ignoring restores.
     timers: BTreeMap<Timer, Index>,
     restores: Restores,
-    /// What the last command changed.
+    /// The keys that the last command changed.
     touched: BTreeSet<Key>,
     /// The index and the state digest of the last command, if it was a restore.
     replaced: Option<(Index, u128)>,
@@ -50,11 +50,11 @@ pub struct StateModel {
 /// The reply that a command must produce.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expected {
-    /// It took effect, or not.
+    /// Whether the command took effect.
     Took(bool),
-    /// Its fencing token is no longer valid.
+    /// The fencing token is no longer valid.
     LockLost,
-    /// It is refused: there is no such session, or no such restore.
+    /// The command is rejected: no such session or restore.
     Refused,
     /// The keys that a transaction returns; `None` if it was rolled back.
     Txn(Option<Vec<(Key, Row)>>),

@@ -151,7 +151,7 @@ impl Commands {
     }
 }
 
-/// What the product makes of random commands: the log, and the state after each entry.
+/// Applies random commands to the real state machine. Returns the log and the state after each entry.
 fn story(seed: u64) -> (Vec<Applied>, Vec<State>) {
     let (mut state, mut applied, mut states) = (State::default(), Vec::new(), Vec::new());
     let mut commands = Commands { rng: Prng::new(seed, "board", 0), restores: 0 };

@@ -33,7 +33,7 @@ fn told(text: &str, times: usize) -> Option<bool> {
     Some(world::with(|w| w.journal.iter().filter(|happening| happening.text.contains(text)).count()) >= times)
 }
 
-/// Whether a connection of a crowd has a full window of answers waiting.
+/// Whether an abusive client's connection has a full window of unread responses.
 fn is_backed_up(_: &Cluster<RealAgent>) -> Option<bool> {
     Some(world::with(|w| {
         let held = w.connections.held_by(SUPERVISOR);

@@ -39,7 +39,7 @@ fn each_fault_of_a_disk_shows_while_it_is_in_force() {
     }
 }
 
-/// In 100 s on n1: by how many ms its monotonic clock and its wall clock gain, and how far that one is ahead in s.
+/// Over 100 s on n1: the gain of the monotonic and the wall clock in ms, and the wall clock's offset in s.
 async fn clocks(_: &Nodes) -> [i64; 3] {
     let read =
         |host| world::with(|w| [w.hosts[&host].clock.monotonic(w.now()), w.hosts[&host].clock.wall(w.now())].map(|nanos| nanos as i64));

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const SENT: usize = 200;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What n2 hears of datagrams that n1 sends 5 ms apart: their numbers if they are whole, and their delays in ms.
+/// Sends datagrams from n1 to n2, 5 ms apart. Returns each arrival's number (if intact) and delay in ms.
 async fn datagrams(nodes: &Nodes) -> Vec<(Option<u8>, u64)> {
     let (began, addr) = (now(), HostId(2).addr(8301));
     let hearing = nodes.spawn(HostId(2), async move {
@@ -75,7 +75,7 @@ fn firewalls_and_a_lack_of_descriptors_keep_connections_from_being_made() {
 
 #[test]
 fn each_fault_of_open_connections_shows() {
-    // What n1 reads after the injection, what n2 reads of a byte sent then, and both again after the fault.
+    // Each case: n1's read after the injection, n2's read of a byte sent then, and both again after the heal.
     let cases = [
         ("block n2 syn", ["nothing", "byte", "nothing", "nothing"]),
         ("block n2 port 8300", ["nothing", "nothing", "nothing", "byte"]),
