@@ -17,7 +17,7 @@ fn command(line: &str) -> Command {
     command
 }
 
-/// The exit code, and all that it printed.
+/// Returns the exit code and all output.
 fn run(line: &str) -> (i32, String) {
     let output = command(line).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned())
@@ -55,7 +55,7 @@ fn muster_is_right_while_servers_are_killed_and_its_history_is_refused_once_a_va
 #[test]
 fn a_leader_that_answers_without_proof_is_caught_when_it_is_cut_off() {
     if skip::has("a user namespace with a bridge", "unshare --net --map-root-user ip link add name b type bridge") {
-        // On a busy machine the leader may be another one by the time it is partitioned.
+        // On a busy host, leadership may have moved before the partition starts.
         let mut tries =
             (2..6).map(|faults| interrupt_after(faults, "--start 3 --nemesis partition --plant unproven-reads --history cut.jsonl"));
         assert!(tries.any(|(code, text)| code == 1 && text.contains("Wrong: ")), "{}", run("check cut.jsonl").1);

@@ -11,11 +11,11 @@ use std::time::Duration;
 /// The mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Workload {
-    /// They write, delete, compare-and-set, and read in every mode.
+    /// Writes, deletes, compare-and-sets, and reads in every mode.
     Keys,
-    /// The same, and they read and write two keys in one transaction.
+    /// Like `Keys`, plus transactions that read and write two keys.
     Transactions,
-    /// They create and destroy sessions, acquire and release keys, and ask who holds them.
+    /// Creates and destroys sessions, acquires and releases locks, and reads their holders.
     Locks,
 }
 
@@ -32,9 +32,9 @@ struct Client<'a> {
     /// The last entry read of each existing key.
     seen: BTreeMap<Arc<str>, Found>,
     session: Option<Arc<str>>,
-    /// The key that it holds, or may hold.
+    /// The lock that the client holds, or may hold.
     locked: Option<Arc<str>>,
-    /// Whether to destroy its session, which it does after any unknown outcome.
+    /// Whether the client must destroy its session, as after any unknown outcome.
     gives_up: bool,
 }
 
@@ -43,7 +43,7 @@ pub async fn work(run: &LiveRun<'_>, number: u32) {
     let rng = Prng::new(run.settings.seed, "client", number.into());
     let mut client = Client { run, number, rng, written: 0, seen: BTreeMap::new(), session: None, locked: None, gives_up: false };
     let mut connection = run.connect(number as usize);
-    // All wake at the same moments, so that their requests overlap however fast the cluster is.
+    // All clients wake at the same moments, so that their requests overlap however fast the cluster is.
     let period = u64::from(run.settings.clients) * 1_000_000_000 / u64::from(run.settings.rate);
     while run.pause(Duration::from_nanos(period - run.now() % period)).await {
         let (key, action) = client.choose();
@@ -71,7 +71,7 @@ impl Client<'_> {
 
     fn choose(&mut self) -> (Arc<str>, Action) {
         let (key, settings) = (self.key(), self.run.settings);
-        // Every other client of an agent only reads. One that writes would spend a partition waiting for its write.
+        // Every second client of an agent only reads: a writer would spend a partition blocked on its write.
         let only_reads = (self.number as usize / self.run.endpoints.len()) % 2 == 1;
         let action = match settings.workload {
             Workload::Locks if only_reads => Action::on_key(&key, [Verb::Read(None), Verb::ReadHolder(None)]),

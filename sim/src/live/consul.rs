@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The TTL only cleans up after an interrupted check.
 const SESSION: &str = r#"{"Name":"muster-sim check live","TTL":"600s","LockDelay":"1ms","Checks":[],"NodeChecks":[]}"#;
 
-/// Sends one request. A transaction comes back with what it has read, a new session with its ID.
+/// Sends one request. The returned action includes a transaction's reads, or a new session's ID.
 pub async fn ask(connection: &mut LiveConnection, key: &Arc<str>, action: Action) -> Result<(Action, LiveResponse), RequestError> {
     let answer = match &action {
         Action::Put { value } => write(connection, Method::PUT, &format!("kv/{key}"), value).await?,

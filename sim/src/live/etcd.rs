@@ -33,7 +33,7 @@ pub async fn leads(connection: &mut LiveConnection) -> bool {
     send(connection, "maintenance/status", json!({})).await.is_ok_and(|status| status["leader"] == status["header"]["member_id"])
 }
 
-/// An error of etcd does not tell whether a write was proposed before it.
+/// An etcd error does not reveal whether the write was already proposed.
 async fn send(connection: &mut LiveConnection, path: &str, body: Value) -> Result<Value, RequestError> {
     let answer = connection.ask(Method::POST, &format!("/v3/{path}"), "authorization", body.to_string()).await?;
     let document = serde_json::from_slice::<Value>(answer.body()).ok().filter(|it| answer.status() == 200 && it["header"].is_object());

@@ -21,9 +21,9 @@ const MAX_ANSWER_BYTES: usize = 1 << 20;
 /// The address of an agent.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
-    /// Its name in the history.
+    /// The agent's name in the history.
     pub name: Arc<str>,
-    /// Its name or address.
+    /// A host name or IP address.
     pub host: String,
     /// The HTTP port.
     pub port: u16,
@@ -32,7 +32,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Reads `host`, `host:port`, or either behind `http://` or `https://`.
+    /// Parses `host` or `host:port`, optionally prefixed with `http://` or `https://`.
     pub fn parse(text: &str, usual_port: u16) -> Result<Endpoint, String> {
         let rule = || format!("--http {text:?} must be host:port, perhaps behind http:// or https://");
         let uri: Uri = if text.contains("://") { text.to_owned() } else { format!("http://{text}") }.parse().map_err(|_| rule())?;

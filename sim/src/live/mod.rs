@@ -38,7 +38,7 @@ pub enum Api {
 }
 
 impl Api {
-    /// Sends one request. A transaction comes back with what it has read.
+    /// Sends one request. The returned action includes a transaction's reads.
     async fn ask(self, connection: &mut LiveConnection, key: &Arc<str>, action: Action) -> Result<(Action, LiveResponse), RequestError> {
         match self {
             Api::Consul => consul::ask(connection, key, action).await,
@@ -50,13 +50,13 @@ impl Api {
 enum LiveResponse {
     /// Whether a write or a transaction took effect.
     Took(bool),
-    /// What a read found.
+    /// The entry and headers that a read returned.
     Found(Option<crate::checker::Found>, crate::checker::Headers),
 }
 
 #[derive(Debug)]
 struct RequestError {
-    /// Whether it may have had an effect all the same.
+    /// Whether the request may have taken effect despite the error.
     is_unknown: bool,
     reason: String,
 }
@@ -73,9 +73,9 @@ impl RequestError {
 
 /// The cluster to check.
 pub enum Target {
-    /// It runs already. The nemesis may touch these processes, and no others.
+    /// An existing cluster. The nemesis may signal only these processes.
     Running(Vec<Endpoint>, Vec<GivenServer>),
-    /// It is started for this check, and removed afterwards.
+    /// A cluster that is started for this check, and removed afterwards.
     Own(Launch),
 }
 
@@ -87,13 +87,13 @@ pub struct Settings {
     pub access: Access,
     /// The mix of operations.
     pub workload: Workload,
-    /// How many clients there are.
+    /// The number of concurrent clients.
     pub clients: u32,
     /// The prefix of all keys, with a slash at its end.
     pub prefix: String,
-    /// How many keys there are.
+    /// The number of distinct keys.
     pub keys: u32,
-    /// The maximum of requests per second, over all clients.
+    /// The rate limit in requests per second, over all clients.
     pub rate: u32,
     /// The duration of the workload.
     pub duration: Duration,
@@ -105,7 +105,7 @@ pub struct Settings {
 
 /// The search over a longer history does not fit in memory.
 const MAX_OPERATIONS: usize = 3_000_000;
-/// After so long without any response the cluster counts as gone.
+/// The cluster is considered down after this long without a response.
 const GONE_AFTER: Duration = Duration::from_secs(30);
 /// How long a new cluster may take to serve.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);
@@ -117,7 +117,7 @@ struct LiveRun<'a> {
     endpoints: Vec<Endpoint>,
     began: Instant,
     recording: RefCell<Recording>,
-    /// When the last response came, and how many there were.
+    /// The time of the last response, and the number of responses.
     answers: Cell<(Nanos, u64)>,
     last_failure: RefCell<String>,
     is_over: Cell<bool>,
@@ -136,7 +136,7 @@ pub enum StatusLine<'a> {
 pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(StatusLine<'_>)) -> Result<Recording, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
     runtime.block_on(async {
-        // From here on no signal ends the process, which would leave servers paused or running.
+        // Catch signals from here on: dying from one would leave servers paused or running.
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
         let mut signals = kinds.map(signal).into_iter().collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())?;
         let mut interrupted = futures_util::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv())));
@@ -190,7 +190,7 @@ impl LiveRun<'_> {
         !self.is_over.get()
     }
 
-    /// Sends a request and records it. Returns it as it was recorded.
+    /// Sends a request, records it, and returns the recorded operation.
     async fn perform(&self, client: u32, connection: &mut LiveConnection, key: Arc<str>, action: Action) -> Operation {
         let invoked = self.now();
         let answered = self.settings.api.ask(connection, &key, action.clone()).await;

@@ -13,7 +13,7 @@ use std::ops::Range;
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LiveFault {
-    /// `kill -9`, and a new start if the server is our own.
+    /// `kill -9`, then a restart if this check started the server.
     Kill,
     /// `kill -STOP`, and then `kill -CONT`.
     Pause,
@@ -51,7 +51,7 @@ impl GivenServer {
 impl Drop for GivenServer {
     fn drop(&mut self) {
         if self.is_paused {
-            // One that cannot be signalled is gone.
+            // If the signal fails, the process has exited.
             let _ = self.signal(Signal::CONT);
         }
     }
@@ -74,7 +74,7 @@ pub enum Victims {
 }
 
 impl Victims {
-    /// These processes, all alive.
+    /// Wraps user-supplied processes, none killed yet.
     pub fn given(processes: Vec<GivenServer>) -> Victims {
         Victims::Given { processes, killed: 0 }
     }

@@ -41,7 +41,7 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    /// Makes one for each of `count` servers. Call [`enter_own_network`] first.
+    /// Creates a namespace for each of `count` servers. Call [`enter_own_network`] first.
     pub fn new(count: u8) -> Result<Namespaces, String> {
         let mut network = Namespaces { keepers: Vec::new() };
         network.ip(None, "link set lo up\nlink add name hub type bridge\naddr add 10.77.0.254/24 dev hub\nlink set dev hub up")?;
@@ -49,7 +49,7 @@ impl Namespaces {
             let mut keeper = Command::new("unshare");
             keeper.args(["--net", "sh", "-c", "echo && exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
             let mut keeper = keeper.spawn().map_err(|e| format!("unshare: {e}. {NEEDS}"))?;
-            // It prints once it is in its namespace.
+            // The child prints once it has entered its namespace.
             keeper.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).map_err(|_| format!("unshare failed. {NEEDS}"))?;
             let id = keeper.id();
             network.keepers.push(keeper);
@@ -99,7 +99,7 @@ impl Namespaces {
 fn finish(command: &mut Command, input: &str) -> Result<(), String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::piped()).stderr(Stdio::piped()).process_group(0).spawn().and_then(|mut child| {
-        // If it has ended already, its status says why.
+        // If the child has already exited, its status says why.
         let _ = writeln!(child.stdin.take().expect("it is piped"), "{input}");
         child.wait_with_output()
     });

@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 
 /// The servers to start.
 pub struct Launch {
-    /// How many servers.
+    /// The number of servers.
     pub count: u8,
     /// The server binary.
     pub program: PathBuf,
@@ -24,7 +24,7 @@ pub struct Launch {
     pub seed: u64,
 }
 
-/// Servers that run. They are killed, and their data is removed, when this is dropped.
+/// Running servers. Dropping this kills them and removes their data.
 pub struct Servers {
     launch: Launch,
     api: Api,
@@ -34,7 +34,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Starts them, without waiting for a cluster.
+    /// Starts the servers, without waiting for them to form a cluster.
     pub fn start(launch: Launch, api: Api) -> Result<Servers, String> {
         let network = launch.are_apart.then(|| Namespaces::new(launch.count)).transpose()?;
         let directory = std::env::temp_dir().join(format!("muster-check-{}-{}", std::process::id(), launch.seed));
@@ -50,7 +50,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Their HTTP endpoints.
+    /// The servers' HTTP endpoints.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let port = if self.api == Api::Etcd { 2379 } else { 8500 };
         let endpoint = |at| Endpoint { name: name(at).into(), host: self.address(at).to_string(), port, is_secure: false };

@@ -36,13 +36,13 @@ impl Probe {
 /// How the endpoint of an HTTP check responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndpointBehavior {
-    /// 200.
+    /// Responds with 200.
     Well,
-    /// 429.
+    /// Responds with 429.
     Busy,
-    /// 500.
+    /// Responds with 500.
     Broken,
-    /// It never answers.
+    /// Never responds.
     Mute,
 }
 
@@ -51,14 +51,14 @@ pub enum EndpointBehavior {
 pub enum Subject {
     /// `health/service`.
     Health {
-        /// The service.
+        /// The service name in the path.
         service: Arc<str>,
         /// The filter on its instances.
         which: InstanceFilter,
     },
     /// `catalog/service`.
     Instances {
-        /// The service.
+        /// The service name in the path.
         service: Arc<str>,
         /// The filter on its instances.
         which: InstanceFilter,
@@ -74,11 +74,11 @@ pub enum Subject {
 pub enum InstanceFilter {
     /// Instances of any status.
     All,
-    /// Those that pass (`passing`).
+    /// Passing instances (`?passing`).
     Passing,
-    /// Those with a tag (`tag`).
+    /// Instances with this tag (`?tag`).
     Tagged(Arc<str>),
-    /// Those with a tag, by an expression (`filter`).
+    /// Instances with this tag, selected by an expression (`?filter`).
     Filtered(Arc<str>),
 }
 

@@ -7,7 +7,7 @@ use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use std::ops::Range;
 use std::time::Duration;
 
-/// What `--only` and `--without` choose among. Some kinds are patterns of several [`Fault`]s.
+/// The values of `--only` and `--without`. Some kinds are patterns of several [`Fault`]s.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
     /// One host, a random group or one link is partitioned.
@@ -32,7 +32,7 @@ pub enum FaultKind {
     Clock,
     /// A disk is full.
     DiskFull,
-    /// Two groups of servers are cut apart, and one server reaches both.
+    /// Two groups of servers are partitioned, and one server reaches both.
     Bridge,
     /// Each server reaches only its neighbours.
     Ring,
@@ -46,13 +46,13 @@ pub enum FaultKind {
     Clog,
     /// Half of the agents are clogged one by one, and freed in another order.
     Swizzle,
-    /// Datagrams come again seconds later.
+    /// Datagrams are redelivered seconds later.
     Echo,
     /// Bits of datagrams flip.
     Corruption,
     /// Delays with an exponential or a heavy tail.
     Jitter,
-    /// Links are narrow.
+    /// Links have limited bandwidth.
     Bandwidth,
     /// Connections are reset, at both ends or at one.
     Reset,
@@ -84,11 +84,11 @@ pub enum FaultKind {
     Crowd,
     /// An agent leaves and joins again.
     Leave,
-    /// An agent comes back with an empty disk.
+    /// An agent restarts with an empty disk.
     Wipe,
-    /// A client agent comes back under another name.
+    /// A client agent restarts under another name.
     Rename,
-    /// An operator forces a living agent to leave, or removes a living server.
+    /// An operator force-leaves a live agent, or removes a live server.
     Removal,
     /// An operator changes autopilot's settings.
     Autopilot,
@@ -284,7 +284,7 @@ impl FaultGenerator<'_> {
         hosts
     }
 
-    /// A random part of the agents, neither none nor all of them.
+    /// A random non-empty proper subset of the agents.
     fn side(&mut self) -> Vec<HostId> {
         let agents = self.plan.agents();
         let side: Vec<HostId> = agents.iter().copied().filter(|_| self.rng.chance(500_000)).collect();

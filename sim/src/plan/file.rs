@@ -10,7 +10,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Far more than the operations of any run take.
+/// Far larger than the plan of any run.
 const MAX_BYTES: u64 = 64 << 20;
 /// Statements that may appear at most once.
 const SINGLE: [&str; 11] = ["scenario", "seed", "plant", "breaks", "latency", "protection", "rare", "servers", "clients", "users", "storm"];
@@ -60,7 +60,7 @@ impl Plan {
         Plan::parse(&text, find).map_err(|(line, rule)| format!("{name}:{line}: {rule}"))
     }
 
-    /// Writes a file, and the directories above it.
+    /// Writes the plan to `path`, creating parent directories.
     pub fn save(&self, path: &Path) -> Result<(), String> {
         let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
         directory.and_then(|()| std::fs::write(path, self.to_string())).map_err(|e| format!("cannot write {}: {e}", path.display()))

@@ -22,9 +22,9 @@ pub struct FaultProfile {
     pub lasts: Duration,
     /// How long the workload continues after it.
     pub afterwards: Duration,
-    /// The minimum of client agents.
+    /// The minimum number of client agents.
     pub clients: u8,
-    /// Pause of a lane between two of its faults, in milliseconds.
+    /// The delay between two faults of one lane (a sequence of faults), in milliseconds.
     pub pause: Range<u64>,
     /// The kinds of faults that its invariants tolerate, in groups. Those of the first group are the most likely.
     pub kinds: &'static [&'static [FaultKind]],
@@ -74,7 +74,7 @@ impl Plan {
         self.latency = Duration::from_micros(100)..Duration::from_micros(rng.within(500..5_000));
     }
 
-    /// Generates a link between each two agents. Half of them are at the limit, since that is where deadlines break.
+    /// Generates a link for each pair of agents. Half of them are at the limit, since that is where deadlines break.
     pub fn generate_links(&mut self, max_round_trip: Duration, are_narrow: bool) {
         let agents = self.agents();
         for (one, other) in agents.iter().flat_map(|one| agents.iter().filter(move |other| one < other).map(move |other| (*one, *other))) {
@@ -166,7 +166,7 @@ impl Plan {
 pub struct Pacing {
     /// Time between two operations, in milliseconds.
     pub think: Range<u64>,
-    /// When it stops.
+    /// When the client stops.
     pub until: Duration,
 }
 

@@ -32,9 +32,9 @@ use std::time::Duration;
 /// A fault and its time, counted from the start of the run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScheduledFault {
-    /// When it begins.
+    /// When the fault is injected.
     pub at: Duration,
-    /// How long it lasts.
+    /// How long the fault stays active.
     pub lasts: Duration,
     /// The fault to inject.
     pub fault: Fault,
@@ -66,7 +66,7 @@ pub struct Plan {
     pub planted: Option<&'static str>,
     /// The invariant that it is known to violate.
     pub breaks: Option<String>,
-    /// Server agents. None if the scenario has a script, which sets up its own.
+    /// Server agents. Empty for a scripted scenario, which starts its own.
     pub servers: Vec<HostId>,
     /// Client agents.
     pub clients: Vec<HostId>,
@@ -140,7 +140,7 @@ impl Plan {
         self.servers.is_empty()
     }
 
-    /// Its numbers of agents, faults, clients and operations, as text.
+    /// The numbers of agents, faults, clients and operations, as text.
     pub fn size(&self) -> String {
         if self.is_scripted() {
             return "nodes, faults and operations are those of its script".to_owned();

@@ -9,13 +9,13 @@ use std::time::Duration;
 /// A client of the cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Program {
-    /// From 1. It keeps its number, and so its random stream, when others are removed.
+    /// Starts at 1. Stable when other clients are removed, so that its random stream is too.
     pub number: u32,
-    /// Where it runs.
+    /// The host that the client runs on.
     pub machine: HostId,
     /// The kind of client.
     pub job: Job,
-    /// Its operations in order of time.
+    /// The client's operations in order of time.
     pub steps: Vec<Step>,
 }
 
@@ -37,15 +37,15 @@ pub enum Job {
     User(Duration),
     /// Changes keys with every kind of write.
     Writer,
-    /// Follows the changes below a prefix.
+    /// Subscribes to the change stream of a prefix.
     Follower(Arc<str>),
     /// Waits at this agent for a key that nobody writes.
     Waiter(HostId),
     /// Saves and restores archives.
     Keeper,
-    /// Takes locks and works under them.
+    /// Acquires locks and writes while holding them.
     Contender,
-    /// Reads and writes several keys as one, in transactions.
+    /// Reads and writes several keys atomically, in transactions.
     Tuple,
     /// Keeps a key with this TTL alive.
     Beacon(Duration),
@@ -90,17 +90,17 @@ impl Job {
 pub enum Op {
     /// Writes a key.
     Put(Arc<str>),
-    /// Writes it if it has the version that the client saw last.
+    /// Writes a key if it has the version that the client saw last.
     Cas(Arc<str>),
-    /// Reads it in default mode.
+    /// Reads a key in default mode.
     Get(Arc<str>),
-    /// Reads it with `?consistent`.
+    /// Reads a key with `?consistent`.
     GetConsistent(Arc<str>),
-    /// Reads it with `?stale`.
+    /// Reads a key with `?stale`.
     GetStale(Arc<str>),
-    /// Deletes it.
+    /// Deletes a key.
     Delete(Arc<str>),
-    /// Deletes it if it has the version that the client saw last.
+    /// Deletes a key if it has the version that the client saw last.
     DeleteCas(Arc<str>),
     /// Reads all keys with their values.
     List,
@@ -110,7 +110,7 @@ pub enum Op {
     Watch(Arc<str>, Duration),
     /// Changes these keys in one transaction.
     WriteTogether(Vec<Arc<str>>),
-    /// Reads them in one.
+    /// Reads these keys in one transaction.
     ReadTogether(Vec<Arc<str>>),
     /// Deletes all keys.
     Clear,
@@ -118,13 +118,13 @@ pub enum Op {
     PutBrief(u8, Duration),
     /// Writes a key that is seldom written.
     PutRare,
-    /// Fetches an archive.
+    /// Downloads a snapshot archive.
     Save,
-    /// Fetches one with `?stale`.
+    /// Downloads an archive with `?stale`.
     SaveStale,
-    /// Restores one that was fetched before.
+    /// Restores a previously downloaded archive.
     Restore,
-    /// Tries to restore a damaged one.
+    /// Tries to restore a corrupted archive.
     RestoreDamaged,
     /// Creates a session with this TTL and lock-delay, acquires the lock of this number, and works under it.
     Lock(u8, Duration, Duration, SessionEnd),
@@ -132,19 +132,19 @@ pub enum Op {
     KeepAlive,
     /// Registers the instance with the tag of this number.
     Register(u32),
-    /// Deregisters it.
+    /// Deregisters the instance.
     Deregister,
     /// Turns maintenance mode on.
     MaintenanceOn,
     /// Turns maintenance mode off.
     MaintenanceOff,
-    /// Its endpoint behaves this way for this long. An instance with a TTL check stops its heartbeats.
+    /// Sets the endpoint's behaviour for this long. An instance with a TTL check stops its heartbeats.
     Fail(EndpointBehavior, Duration),
-    /// Removes it from the catalog, bypassing its agent.
+    /// Removes the instance from the catalog, bypassing its agent.
     RemoveFromCatalog,
     /// Writes the external node of this number, with a passing check.
     ExternalPassing(u8),
-    /// The same with a critical one.
+    /// Writes the external node of this number, with a critical check.
     ExternalCritical(u8),
     /// Removes the external node.
     ExternalGone(u8),
@@ -163,7 +163,7 @@ words!(Op, "an operation";
 );
 
 impl Op {
-    /// The keys that it names.
+    /// The keys that the operation names.
     pub fn keys(&self) -> &[Arc<str>] {
         match self {
             Op::Put(key) | Op::Cas(key) | Op::Delete(key) | Op::DeleteCas(key) => std::slice::from_ref(key),
@@ -174,12 +174,12 @@ impl Op {
     }
 }
 
-/// What becomes of a locked key when its session ends.
+/// The `Behavior` of a session: its effect on locked keys when it ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionEnd {
-    /// It is released.
+    /// The locks are released.
     Release,
-    /// It is deleted.
+    /// The keys are deleted.
     Delete,
 }
 

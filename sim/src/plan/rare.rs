@@ -31,7 +31,7 @@ pub const TURNS: &[(&str, &str)] = &[
     ("view-names", "a subscription's request is full"),
 ];
 
-/// Rare paths without a buggify point: faults or other points lead there.
+/// Rare paths without a buggify point of their own, reached through faults or other points.
 pub const PLACES: &[(&str, &str)] = &[
     ("log-truncated", "a follower drops entries that its leader does not have"),
     ("snapshot-installed", "a follower installs its leader's snapshot"),

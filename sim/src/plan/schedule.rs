@@ -19,12 +19,12 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// One for each client of `plan`.
+    /// One schedule for each client of `plan`.
     pub fn all(plan: &Arc<Plan>) -> impl Iterator<Item = Schedule> {
         (0..plan.programs.len()).map(|program| Schedule { plan: plan.clone(), program, next: 0 })
     }
 
-    /// The client that it belongs to.
+    /// The client whose operations these are.
     pub fn program(&self) -> &Program {
         &self.plan.programs[self.program]
     }

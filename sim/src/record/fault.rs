@@ -47,15 +47,15 @@ pub enum Fault {
     Deafen(FaultTarget),
     /// The host can receive, but not send.
     Mute(FaultTarget),
-    /// Two hosts do not reach each other; everyone else reaches both.
+    /// Cuts the link between two hosts; all others reach both.
     Unlink(HostId, HostId),
     /// A firewall drops one kind of traffic to and from the host.
     Block(FaultTarget, Traffic),
-    /// What is sent to the host is held, and arrives all at once in the end.
+    /// Holds the host's inbound traffic, and delivers it all when healed.
     ClogIn(FaultTarget),
-    /// The same for what it sends.
+    /// Holds the host's outbound traffic in the same way.
     ClogOut(FaultTarget),
-    /// The same for what the first host sends to the second.
+    /// Holds the traffic from the first host to the second in the same way.
     ClogLink(HostId, FaultTarget),
     /// Packet loss.
     Loss(u32),
@@ -67,7 +67,7 @@ pub enum Fault {
     Reorder(u32),
     /// A share of gossip's datagrams has a bit flipped.
     Corrupt(u32),
-    /// The network takes this long one way.
+    /// Sets the one-way latency to this range.
     Slow(Range<Duration>),
     /// An exponential delay with this mean is added.
     Jitter(Duration),
@@ -77,19 +77,19 @@ pub enum Fault {
     Bandwidth(u32),
     /// The host's connections are reset at both ends, which loses the bytes in flight.
     Reset(FaultTarget),
-    /// They are reset at its own end only, as when a NAT forgets them.
+    /// Resets the host's connections at its own end only, as when a NAT forgets them.
     HalfOpen(FaultTarget),
-    /// The node dies and comes back.
+    /// The node crashes, and restarts when healed.
     Crash(FaultTarget, Crash),
-    /// All of these lose power at once, and come back.
+    /// These hosts lose power at once, and restart when healed.
     Blackout(Vec<HostId>),
     /// The agent shuts down gracefully, and restarts.
     Stop(FaultTarget),
-    /// It leaves the cluster, and is started again.
+    /// The agent leaves the cluster, and restarts.
     Leave(FaultTarget),
-    /// It dies and comes back with an empty disk: the same name, a new ID. Without a leader it keeps its disk.
+    /// The agent crashes and restarts with an empty disk: same name, new ID. Without a leader it keeps its disk.
     Wipe(FaultTarget),
-    /// It dies and comes back with its disk under another name.
+    /// The agent crashes and restarts with its disk under another name.
     Rename(HostId),
     /// The process is paused, like SIGSTOP.
     Freeze(FaultTarget),
@@ -103,27 +103,27 @@ pub enum Fault {
     Drift(HostId, i64),
     /// The host's wall clock is set forward or back by milliseconds; it stays so.
     WallStep(FaultTarget, i64),
-    /// Its wall clock alone runs fast or slow: -12 smears a leap second, -1,000,000 stops.
+    /// Skews only the wall clock's rate: -12 smears a leap second, -1,000,000 stops the clock.
     WallRate(FaultTarget, i64),
     /// The host's disk has this many bytes left.
     FillDisk(FaultTarget, u64),
-    /// A share of its syncs fails, and what they covered never gets to the disk.
+    /// A share of the host's syncs fails, and their data never reaches the disk.
     SyncErrors(FaultTarget, u32),
-    /// A share of its writes fails.
+    /// A share of the host's disk writes fails.
     WriteErrors(FaultTarget, u32),
-    /// Its file system is read-only.
+    /// The host's file system is read-only.
     ReadOnly(FaultTarget),
-    /// Its syncs take up to this long.
+    /// The host's syncs take up to this long.
     SlowDisk(FaultTarget, Duration),
-    /// None of its syncs returns.
+    /// The host's syncs hang.
     StallDisk(FaultTarget),
     /// An operator requests a leadership transfer through this agent.
     TransferLeader(HostId),
-    /// An operator reloads its configuration. With TLS it gets another certificate.
+    /// An operator reloads the agent's configuration. With TLS, this rotates its certificate.
     Reload(FaultTarget),
-    /// An operator forces the first to leave, through the second.
+    /// An operator force-leaves the first agent through the second.
     ForceLeave(HostId, HostId),
-    /// An operator takes the first out of Raft's configuration, through the second.
+    /// An operator removes the first server from the Raft configuration through the second agent.
     RemovePeer(HostId, HostId),
     /// An operator sets autopilot's server stabilization time through this agent.
     Autopilot(HostId, Duration),
@@ -169,13 +169,13 @@ impl Fault {
         }
     }
 
-    /// Whether it exempts from any invariant. Clock faults, duplicated or reordered datagrams and reloads do not.
+    /// Whether the fault suspends any invariant. Clock faults, duplicated or reordered datagrams and reloads do not.
     pub fn harms(&self) -> bool {
         let of_clocks = matches!(self, Fault::Drift(..) | Fault::WallStep(..) | Fault::WallRate(..));
         !of_clocks && !matches!(self, Fault::Duplicate(_) | Fault::Echo(_) | Fault::Reorder(_) | Fault::Reload(_) | Fault::Autopilot(..))
     }
 
-    /// Whether a server that it hits loses its vote.
+    /// Whether an affected server stops being a voter.
     pub fn removes_voter(&self) -> bool {
         matches!(self, Fault::Wipe(_) | Fault::Leave(_) | Fault::ForceLeave(..) | Fault::RemovePeer(..) | Fault::Rename(_))
     }
@@ -229,7 +229,7 @@ pub enum Traffic {
 /// The behaviour of abusive clients. All start at once and repeat every second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crowd {
-    /// Watches the one service that the first of them changes.
+    /// Watches one service, which the first client keeps changing.
     Watchers,
     /// Registers and deregisters an instance.
     Churn,
@@ -239,11 +239,11 @@ pub enum Crowd {
     Reconnects,
     /// Sends a DNS query.
     Dns,
-    /// Writes the largest value there may be, and deletes it.
+    /// Writes a value of the maximum size, and deletes it.
     HugeValues,
-    /// Asks for more than a socket holds, and reads it slowly.
+    /// Requests more than the socket buffers hold, and reads slowly.
     SlowReaders,
-    /// Asks for as much, and reads nothing.
+    /// Requests more than the socket buffers hold, and never reads.
     DeafReaders,
 }
 

@@ -33,13 +33,13 @@ pub struct Record {
     pub wipes: Vec<(Nanos, HostId)>,
     /// The node ID of each server, by host and disk number.
     pub identities: BTreeMap<(HostId, u32), NodeId>,
-    /// All faults of the run; `None` if a script made them.
+    /// All faults of the run; `None` if a script injected them.
     pub injected: Option<Vec<InjectedFault>>,
-    /// From when to when blocking queries waited for a key that nobody writes.
+    /// The time spans of blocking queries on a key that is never written.
     pub waits: Vec<Range<Nanos>>,
     /// Progress of servers' logs.
     pub gauges: Vec<Gauge>,
-    /// Processes started.
+    /// Process starts.
     pub boots: Vec<Boot>,
     /// Answered reads of prefixes.
     pub listings: Vec<Listed>,
@@ -77,7 +77,7 @@ pub struct RoleChange {
     pub server: HostId,
     /// The term that it leads.
     pub term: u64,
-    /// The last entry of its log then, perhaps already one of its own: term and index.
+    /// The term and index of its last log entry at that time, possibly already from its own term.
     pub last: (u64, Index),
 }
 
@@ -111,7 +111,7 @@ pub struct Applied {
     pub term: u64,
     /// Digest of the command, stamp included.
     pub command: u128,
-    /// Digest of the state after it, `None` where it was not taken.
+    /// Digest of the resulting state; `None` if not sampled.
     pub state: Option<u128>,
     /// The state's archive digest, if the scenario checks archives.
     pub tables: Option<Tables>,
@@ -124,14 +124,14 @@ pub struct Applied {
 /// A summary of a state as an archive would hold it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tables {
-    /// The last change in it.
+    /// The index of the last change.
     pub last_change: Index,
-    /// Digest of its bytes.
+    /// Digest of the serialized state.
     pub digest: u128,
 }
 
 impl Applied {
-    /// The change to the catalog, if it was one and was not refused.
+    /// The catalog command, if the entry holds one that was not rejected.
     pub fn catalog(&self) -> Option<&CatalogCommand> {
         if matches!(self.reply, Reply::Refused(_) | Reply::Superseded { .. }) {
             return None;
@@ -159,7 +159,7 @@ pub struct Installed {
     pub server: HostId,
     /// The server's process number.
     pub process: u64,
-    /// The last entry in it.
+    /// The index of the snapshot's last entry.
     pub index: Index,
     /// That entry's term.
     pub term: u64,
@@ -170,7 +170,7 @@ pub struct Installed {
 /// A sample of a server's Raft progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gauge {
-    /// When it was read.
+    /// When the sample was taken.
     pub at: Nanos,
     /// The server that was measured.
     pub server: HostId,
@@ -198,7 +198,7 @@ pub struct Boot {
 /// A prefix was read, in default or consistent mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// The prefix.
+    /// The key prefix that was read.
     pub prefix: Arc<str>,
     /// When the request was sent.
     pub invoked: Nanos,
@@ -215,9 +215,9 @@ pub struct Listed {
 pub struct Watched {
     /// The agent that received the request.
     pub asked: HostId,
-    /// The key.
+    /// The watched key.
     pub key: Arc<str>,
-    /// `index=`.
+    /// The `index=` parameter.
     pub after: Index,
     /// `wait=`, in nanoseconds.
     pub wait: Nanos,
@@ -234,7 +234,7 @@ pub struct Watched {
 /// A response that does not have Consul's shape.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Malformed {
-    /// When it came.
+    /// When the response arrived.
     pub at: Nanos,
     /// The agent, and what is wrong with the response.
     pub message: String,
@@ -301,7 +301,7 @@ impl Records {
     }
 }
 
-/// Something became durable, or failed to.
+/// A log record became durable, or a sync failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskEvent {
     /// When the sync ended.
@@ -327,6 +327,6 @@ pub enum OnDisk {
     Truncate(u64, Index),
     /// A vote in this term, for this candidate.
     Vote(u64, NodeId),
-    /// It failed.
+    /// The sync failed.
     FailedSync,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct Prng {
     state: u64,
-    /// The state that it began with.
+    /// The initial state.
     origin: u64,
     /// The current time slot: see [`at`](Prng::at).
     slot: u64,
@@ -45,12 +45,12 @@ impl Prng {
         self
     }
 
-    /// Whole milliseconds of `range`.
+    /// A random whole number of milliseconds in `range`.
     pub fn millis(&mut self, range: Range<u64>) -> Duration {
         Duration::from_millis(self.within(range))
     }
 
-    /// One of `choices`, each as likely as its weight says.
+    /// Picks one of `choices` with probability proportional to its weight.
     pub fn weighted<T>(&mut self, choices: impl IntoIterator<Item = (u64, T)>) -> T {
         let choices: Vec<(u64, T)> = choices.into_iter().collect();
         let (drawn, mut passed) = (self.below(choices.iter().map(|(weight, _)| weight).sum()), 0);
@@ -76,12 +76,12 @@ impl Prng {
         ((u128::from(self.bits()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number of `range`.
+    /// A random number in `range`.
     pub fn within(&mut self, range: Range<u64>) -> u64 {
         range.start + self.below(range.end - range.start)
     }
 
-    /// A duration of `range`, to the nanosecond.
+    /// A random duration in `range`, with nanosecond resolution.
     pub fn duration(&mut self, range: &Range<Duration>) -> Duration {
         let (from, to) = (range.start.as_nanos() as u64, range.end.as_nanos() as u64);
         Duration::from_nanos(if from < to { self.within(from..to) } else { from })

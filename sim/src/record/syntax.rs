@@ -55,20 +55,20 @@ impl<'a> Line<'a> {
 
 /// A value of a plan file.
 pub trait PlanSyntax: Sized {
-    /// Prints it as in a plan file.
+    /// Formats the value as in a plan file.
     fn words(&self) -> String;
 
-    /// Reads it. An error names the word and the rule.
+    /// Parses the value. An error names the word and the rule that it breaks.
     fn read(line: &mut Line<'_>) -> Result<Self, String>;
 
-    /// Reads it from a text that holds nothing else.
+    /// Parses a text that holds exactly one value.
     fn from_words(text: &str) -> Result<Self, String> {
         let mut line = Line::new(text);
         let value = line.read()?;
         line.end().map(|()| value)
     }
 
-    /// The hosts that it names.
+    /// The hosts that the value refers to.
     fn named_hosts(&self) -> Vec<HostId> {
         let text = self.words();
         let mut line = Line::new(&text);
@@ -172,7 +172,7 @@ impl PlanSyntax for HostId {
     }
 }
 
-/// A name that can stand in a URL as it is. `""` is the empty one.
+/// A name that needs no URL escaping. The empty name is written `""`.
 impl PlanSyntax for Arc<str> {
     fn words(&self) -> String {
         if self.is_empty() { "\"\"".to_owned() } else { self.to_string() }

@@ -35,7 +35,7 @@ fn fold(mut hash: u128, bytes: &[u8]) -> u128 {
 /// One event.
 #[derive(Debug, Clone, Copy)]
 pub struct Entry {
-    /// What happened: `tcp.write`, `disk.sync`, `fault.cut`, ...
+    /// The event type: `tcp.write`, `disk.sync`, `fault.cut`, ...
     pub kind: &'static str,
     /// Two numbers whose meaning depends on the kind.
     pub numbers: [u64; 2],
@@ -98,7 +98,7 @@ impl Trace {
     /// Prints a line that is not part of the hash.
     pub fn print(&mut self, now: u64, host_id: u8, line: fmt::Arguments<'_>) {
         if let Some(text) = &mut self.text {
-            // A reader that went away (`| head`) does not change the run.
+            // A closed output (`| head`) must not affect the run.
             let host = if host_id == crate::record::SUPERVISOR.0 { String::new() } else { format!("n{host_id} ") };
             let _ = writeln!(text, "{:>4}.{:09} {host}{line}", now / 1_000_000_000, now % 1_000_000_000);
         }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Of the links between agents. The `networks` scenario has slower ones.
+/// Upper limit for links between agents. The `networks` scenario has slower ones.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(150);
 
 /// The workload continues after the faults, because time limits apply only to a settled cluster.
@@ -41,7 +41,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     },
 };
 
-/// The same with agents that leave, are removed, renamed and wiped.
+/// Like `PROFILE`, but agents also leave, and are removed, renamed and wiped.
 pub const TURNOVER: FaultProfile =
     FaultProfile { lasts: Duration::from_secs(25), clients: 1, kinds: &[FaultKind::MEMBERSHIP, FaultKind::COMMON], ..PROFILE };
 
@@ -105,7 +105,7 @@ async fn is_whole_again(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
 
 fn violations(checked: &CheckResult) -> Vec<Violation> {
     // The servers' apply order was verified against every response and against real time, so a legal order exists. If
-    // the search gives up, only the second opinion is missing.
+    // the search gives up, only the cross-check is missing.
     let counts = checked.report.verdict() != Verdict::Unknown;
     checked.violations.iter().cloned().chain(Violation::of_history(&checked.report).filter(|_| counts)).collect()
 }

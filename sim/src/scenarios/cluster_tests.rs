@@ -11,7 +11,7 @@ use crate::world::runtime::{KernelWait, Sim, tcp};
 use muster::runtime::{Runtime, sleep};
 use std::time::Duration;
 
-/// Listens, and stops by itself after ten seconds on host 2.
+/// A stub agent that listens on a port. On host 2 it exits after ten seconds.
 #[derive(Clone)]
 struct Toy {
     host: HostId,
@@ -75,7 +75,7 @@ fn a_fault_phase_leaves_everyone_running_every_way_open_and_the_network_config_a
             let plan = plan(seed);
             let cluster = Cluster::<Toy>::start(&plan);
             cluster.inject_faults(&plan).await;
-            // The one that stops by itself may be waiting for its restart.
+            // The agent that exits by itself may be waiting for its restart.
             KernelWait::after(Duration::from_secs(u64::from(cluster.agent(HostId(2)).is_none()))).await;
             for host in cluster.nodes.everyone() {
                 assert_eq!(cluster.nodes.condition(host), Condition::Running);

@@ -77,7 +77,7 @@ async fn ask(to: HostId, path: String) -> Option<Bytes> {
     timeout::<Sim, _>(Duration::from_secs(2), exchange).await.ok().flatten()
 }
 
-/// Some seconds of requests through loss, duplicates, a partition, a power loss and a freeze; how many of [`REQUESTS`]
+/// Sends requests under loss, duplication, a partition, a power loss and a freeze. Returns how many of [`REQUESTS`]
 /// were answered.
 pub async fn scenario() -> u64 {
     let nodes = Nodes::default();

@@ -49,7 +49,7 @@ type RunFn = fn(Arc<Plan>) -> Pin<Box<dyn Future<Output = Findings>>>;
 /// A scenario generates a plan from each seed, runs plans, and checks the results.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
-    /// What `--scenario` calls it.
+    /// The name for `--scenario`.
     pub name: &'static str,
     /// A one-line description.
     pub about: &'static str,
@@ -248,9 +248,9 @@ fn second_leaders(history: &History) -> Findings {
     Findings { violations, counts: BTreeMap::from([("operations", all), ("requests", all), ("second-leader-writes", second)]) }
 }
 
-/// At least half of the requests are answered, whatever happens.
+/// At least half of the requests must be answered despite the faults.
 async fn greetings() -> Findings {
-    // Its toy agents have no keys.
+    // The stub agents have no encryption keys.
     world::with(|w| (w.encrypted, w.in_tls) = (false, false));
     let answered = hello::scenario().await;
     let message = format!("only {answered} of {} requests were answered", hello::REQUESTS);

@@ -38,7 +38,8 @@ pub async fn forgotten_promise<A: Agent>() -> History {
     rounds::<A>(on_three(), Promiser::Restarts).await
 }
 
-/// The same among servers whose timers differ. The promiser restarts only in some runs, with another setting.
+/// Like [`forgotten_promise`], but with different timers per server. In some runs the follower restarts with other
+/// timers.
 pub async fn mixed_timers<A: Agent>() -> History {
     let mut plan = on_three();
     plan.generate_agent_settings();
@@ -46,12 +47,12 @@ pub async fn mixed_timers<A: Agent>() -> History {
     rounds::<A>(plan, promiser).await
 }
 
-/// What the last follower does when the leader loses it.
+/// The behaviour of the last follower after it is partitioned from the leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Promiser {
     Stays,
     Restarts,
-    /// With the shortest timers.
+    /// Restarts with the shortest timers.
     RestartsFaster,
 }
 
@@ -124,7 +125,7 @@ pub(super) async fn read(client: u32, leader: HostId, recorder: HistoryRecorder,
     }
 }
 
-/// Writes to the key through `rival` until then.
+/// Writes the key through `rival` until `until`.
 pub(super) async fn write(rival: HostId, recorder: HistoryRecorder, round: u32, until: Nanos) {
     // Until it is elected, the rival forwards writes to a leader that it cannot reach, so they must be retried.
     let mut kv_client = kv_client(3, rival, &recorder, Duration::from_millis(40));

@@ -23,7 +23,7 @@ const USER: HostId = HostId(101);
 const PORT: u16 = 5432;
 /// From a check's result to the proxy: a write and a push.
 const BOUND: Duration = Duration::from_secs(1);
-/// The same if an agent on the way first has to notice that its server is gone, and a leader has to be elected.
+/// The limit if an agent on the path must first detect a lost server, and a leader must be elected.
 const BOUND_AFTER_CUT: Duration = Duration::from_secs(10);
 
 /// Runs the scenario.
@@ -56,7 +56,7 @@ async fn flap_and_connect(mut rng: Prng) -> Result<u64, String> {
         insist(host, Method::PUT, "/v1/agent/service/register", &db).await?;
     }
     KernelWait::after(BOUND_AFTER_CUT).await;
-    // One always passes, though the proxy may not reach it.
+    // One instance always passes, though the proxy may not reach it.
     let (flapping, mut connections) = (&BACKENDS[1..], 0);
     let (mut critical, mut settled) = (BTreeMap::<HostId, u64>::new(), 0);
     for _ in 0..10 {

@@ -26,7 +26,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long an agent stays down or partitioned.
 const TROUBLE: std::ops::Range<Duration> = Duration::from_secs(1)..Duration::from_secs(25);
 
-/// Changes the keys a few times.
+/// Rotates the gossip key a few times.
 pub async fn new_keys() -> Findings {
     let plan = plan(&[HostId(1), HostId(2), HostId(3)], &[HostId(11), HostId(12)], &[]);
     world::with(|w| w.encrypted = true);
@@ -87,7 +87,7 @@ impl Trouble {
     }
 }
 
-/// The operator repeats a change until every agent says that it has made it.
+/// Repeats a keyring change until every agent confirms it.
 async fn everywhere(cluster: &Cluster<RealAgent>, plan: &Plan, rng: &mut Prng, change: &KeyringChange, timeout: Duration) -> bool {
     let end = now() + timeout.as_nanos() as u64;
     while now() < end {

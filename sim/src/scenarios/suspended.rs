@@ -16,7 +16,7 @@ use std::time::Duration;
 const ROUNDS: u32 = 6;
 /// For how long the host is suspended, in milliseconds: the others have elected by then, or are about to.
 const ASLEEP: std::ops::Range<u64> = 400..4_000;
-/// For how long its agent is asked afterwards.
+/// How long the agent is queried after it resumes.
 const WATCHED: Duration = Duration::from_millis(1_500);
 
 /// Runs the case several times and returns the history. Rounds without a leader are skipped.

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Faults that keep updates from an agent. Wall clocks stay correct, since tokens expire by them.
+/// Faults that delay updates to an agent. Wall clocks stay correct, since token expiry depends on them.
 const KINDS: &[FaultKind] =
     &[FaultKind::Partition, FaultKind::OneWay, FaultKind::ProcessCrash, FaultKind::PowerLoss, FaultKind::Freeze, FaultKind::Suspension];
 /// Every run has all of these kinds.
@@ -35,7 +35,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
 /// How long a server and a client agent are partitioned after the fault phase, few of whose faults outlast the tokens'
 /// TTL.
 const CUT_OFF: Duration = Duration::from_secs(12);
-/// After that: until agents have found each other again, and how long they are watched then.
+/// After the partition: the time for agents to rejoin, and how long they are then observed.
 const SETTLING: Duration = Duration::from_secs(35);
 const CALM: Duration = Duration::from_secs(10);
 /// `acl.token_ttl`, in seconds.
@@ -67,7 +67,7 @@ const GUESSES: [&str; 7] = [
 struct TokenState {
     /// The tokens whose creation was acknowledged, with the times at which their deletion began and was acknowledged.
     tokens: Vec<(u128, Option<u64>, Option<u64>)>,
-    /// The operators whose secrets manage the cluster.
+    /// The operators that hold a management token.
     managers: Vec<HostId>,
     /// The secret of a token that reads all services and one node, and its first response to each of [`GUESSES`].
     narrow: Option<(String, BTreeMap<&'static str, Reply>)>,
@@ -159,7 +159,7 @@ impl TokenUser {
         Connection::new(*self.rng.pick(&self.agents)).ask(method, path, body.to_string().into(), TIMEOUT).await.ok()
     }
 
-    /// Repeats a request until it is allowed or denied; whether it was allowed.
+    /// Retries a request until it is allowed or denied. Returns whether it was allowed.
     async fn insist(&mut self, method: Method, path: &str, body: &Value) -> bool {
         while self.pause(1..200).await {
             if let Some(status @ (200 | 403)) = self.ask(method.clone(), path, body).await.map(|reply| reply.status) {

@@ -48,7 +48,7 @@ pub async fn half_made_change() -> Findings {
             }
         };
         drop(trial.cluster.nodes.spawn(leader, removing));
-        // The new voters are the leader and this one, so it cannot be done before this one has answered.
+        // The new voters are the leader and this server, so the change cannot commit without its response.
         let begun = trial.until(FAST_POLL_INTERVAL, |trial| trial.voter_sets(staying) == Some(2)).await;
         trial.cluster.nodes.crash(leader, Crash::Process);
         trial.cluster.nodes.restart(leader);
@@ -61,7 +61,7 @@ pub async fn half_made_change() -> Findings {
     trial.end()
 }
 
-/// A voter dies while a spare server comes in its place, then another voter; what died comes back as the next spare.
+/// A voter dies and a spare replaces it, then another voter dies. Dead servers return as spares.
 pub async fn second_death() -> Findings {
     let mut trial = VoterTest::begin(4);
     let formed = trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await;
@@ -117,18 +117,18 @@ impl VoterTest {
         Some(self.cluster.agent(host)?.0.raft()?.id())
     }
 
-    /// The servers that run beside this one.
+    /// The running servers other than `host`.
     fn others(&self, host: HostId) -> Vec<HostId> {
         self.cluster.agents().into_keys().filter(|other| *other != host).collect()
     }
 
-    /// How many sets of voters count, as a server sees it.
+    /// The number of voter sets in a server's configuration: 2 during joint consensus.
     fn voter_sets(&self, host: HostId) -> Option<usize> {
         let configuration = self.cluster.agent(host)?.0.raft()?.configuration();
         Some(if configuration.voter_sets.is_joint() { 2 } else { 1 })
     }
 
-    /// Whether the servers that run, and no others, vote and know each other.
+    /// Whether exactly the running servers are voters, and all know each other.
     fn everyone_votes(&self) -> bool {
         let agents = self.cluster.agents();
         let running: BTreeSet<NodeId> = agents.keys().filter_map(|host| self.id(*host)).collect();

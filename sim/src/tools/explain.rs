@@ -64,7 +64,7 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
             .map(move |happening| (if topic == Topic::Request { shares(&happening.text) } else { 0 }, happening.at, happening.text.clone()))
     };
     faults.extend(of(Topic::Script));
-    // No request leads to a wrong vote.
+    // Client requests cannot cause a wrong vote.
     let details = if violation.id.contains("vote") || violation.id.contains("election") { Topic::Vote } else { Topic::Request };
     let mut groups = [faults, of(Topic::Cluster).collect(), of(details).collect()];
     groups.iter_mut().for_each(|group| group.sort_by_key(|(weight, at, _)| (*weight, *at)));

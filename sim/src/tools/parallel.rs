@@ -9,10 +9,10 @@ use std::sync::mpsc;
 /// `false`.
 ///
 /// # Panics
-/// If `work` panics, or the operating system gives no thread.
+/// If `work` panics, or the operating system cannot spawn a thread.
 pub fn each<T: Send>(seeds: Range<u64>, jobs: usize, work: impl Fn(u64) -> T + Sync, mut done: impl FnMut(u64, T) -> bool) {
     if jobs <= 1 {
-        // A thread would begin the next seed before `done` can say that it is not needed.
+        // A worker thread would start the next seed before `done` could stop it.
         seeds.into_iter().all(|seed| done(seed, work(seed)));
         return;
     }

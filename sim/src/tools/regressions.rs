@@ -11,7 +11,7 @@ pub const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/regressions");
 /// Changes to the product shift a plan's timing, such as who is elected first. So a plan whose own seed no longer
 /// triggers its bug is tried with this many others.
 const OTHER_SEEDS: u64 = 200;
-/// How far apart these are. Some scripts pick their fault by the seed's remainder, and 840 keeps that for up to eight.
+/// The distance between those seeds. Some scripts pick their fault by seed modulo n; 840 preserves that for n <= 8.
 const SEED_STEP: u64 = 840;
 
 /// The plans in `directory`, by the names of their files.

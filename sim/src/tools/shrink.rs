@@ -1,7 +1,7 @@
 //! Minimizes a plan while it violates the same invariant (delta debugging: Zeller and Hildebrandt, 2002).
 //!
 //! Any change of a plan changes its timing, so a smaller one may pass by luck. That is why all steps are tried again
-//! for as long as one of them gains something, and then under other seeds.
+//! for as long as one of them makes progress, and then under other seeds.
 
 use crate::plan::{Plan, Step};
 use crate::record::{Fault, HostId, PlanSyntax};
@@ -11,11 +11,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// How long a new cluster is left alone when times are shortened.
+/// The fault-free startup time that shrinking preserves.
 const START: Duration = Duration::from_secs(2);
-/// Rounds without gain after which it ends.
+/// Shrinking ends after this many rounds without progress.
 const IDLE_ROUNDS: u64 = 2;
-/// The same while the plan is still too long to read.
+/// The limit while the plan is still too long to read.
 const IDLE_ROUNDS_IF_LONG: u64 = 20;
 const READABLE: usize = 20;
 
@@ -30,7 +30,7 @@ pub struct Failing {
 
 /// A search for a smaller plan.
 pub struct Shrinker<'a> {
-    /// The smallest so far.
+    /// The smallest failing plan so far.
     pub best: Failing,
     /// Runs a plan; `None` unless it violates the invariant.
     pub fails: &'a (dyn Fn(Plan) -> Option<Failing> + Sync),
@@ -38,7 +38,7 @@ pub struct Shrinker<'a> {
     pub goes_on: &'a dyn Fn(&Plan) -> bool,
     /// Plans that are tried at once. The result does not depend on it.
     pub jobs: usize,
-    /// Rounds in a row that gained nothing.
+    /// Consecutive rounds without progress.
     pub idle_rounds: u64,
 }
 
@@ -54,7 +54,7 @@ impl Shrinker<'_> {
         self.best
     }
 
-    /// What makes runs cheaper comes first.
+    /// One round of all reductions, starting with those that make runs cheaper.
     fn round(&mut self) {
         let at = self.best.at;
         self.take_first([SECOND / 100, 3 * SECOND].map(|more| move |plan: &mut Plan| end_at(plan, at + more)));
@@ -68,7 +68,8 @@ impl Shrinker<'_> {
         self.thin(|plan| plan.programs.len(), |plan, part| drop(plan.programs.drain(part)), usize::MAX);
         self.thin(|plan| plan.steps().count(), drop_steps, 32);
         self.thin(|plan| plan.clients.len(), |plan, part| drop_agents(plan.clients[part].to_vec(), plan), usize::MAX);
-        // Two at a time, and not below three beside faults: fewer servers are unavailable for reasons of their own.
+        // Remove servers two at a time, and keep three if there are faults: a smaller cluster would be unavailable
+        // anyway.
         let spare = |plan: &Plan| {
             if plan.servers.len() >= 5 || plan.scheduled_faults.is_empty() { plan.servers.len().saturating_sub(1) } else { 0 }
         };
@@ -119,7 +120,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Keeps the first of these changes after which the plan still fails, and says which one it was.
+    /// Keeps the first change after which the plan still fails, and returns its index.
     fn take_first<C: FnOnce(&mut Plan)>(&mut self, changes: impl IntoIterator<Item = C>) -> Option<usize> {
         let changed = |(number, change): (usize, C)| {
             let mut plan = self.best.plan.clone();
@@ -164,7 +165,7 @@ fn fit_storm(plan: &mut Plan) {
         plan.scheduled_faults.iter().map(|scheduled| scheduled.at + scheduled.lasts).chain(steps).max().unwrap_or_default().min(plan.storm);
 }
 
-/// Takes out a part of all operations, counted in the order of time.
+/// Removes a range of operations, numbered in order of time.
 fn drop_steps(plan: &mut Plan, part: Range<usize>) {
     let places =
         plan.programs.iter().enumerate().flat_map(|(of, program)| (0..).zip(&program.steps).map(move |(n, step)| (step.at, of, n)));
@@ -173,7 +174,7 @@ fn drop_steps(plan: &mut Plan, part: Range<usize>) {
     places[part].iter().rev().for_each(|(_, of, n)| drop(plan.programs[*of].steps.remove(*n)));
 }
 
-/// Their faults and clients go with them. Operations are redirected to a remaining server.
+/// Removes agents with their faults and clients. Operations are redirected to a remaining server.
 fn drop_agents(gone: Vec<HostId>, plan: &mut Plan) {
     let stays = |host: &HostId| !gone.contains(host);
     plan.servers.retain(stays);
@@ -199,7 +200,7 @@ fn one_user_machine(plan: &mut Plan) {
     plan.programs.iter_mut().for_each(|program| program.machine = plan.users[0]);
 }
 
-/// Everything from `from` on happens earlier.
+/// Shifts everything from `from` on earlier by `by`.
 fn advance(plan: &mut Plan, from: Duration, by: Duration) {
     let moved = |at: Duration| if at >= from { at - by } else { at };
     for scheduled in &mut plan.scheduled_faults {

@@ -34,7 +34,7 @@ impl NodeClock {
         self.reading + (passed * self.rate() / 1_000_000) as u64
     }
 
-    /// What the monotonic clock would show at virtual time `now`, had the host never been suspended.
+    /// The boot clock at virtual time `now`: the monotonic clock plus the time spent suspended.
     pub fn boot_time(&self, now: u64) -> u64 {
         self.monotonic(now) + self.slept + self.nap(now)
     }

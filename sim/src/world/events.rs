@@ -53,7 +53,7 @@ pub enum Event {
         id: ConnectionId,
         /// The side it arrives at.
         side: SideOf,
-        /// What arrives at the other end.
+        /// The segment being delivered.
         segment: Segment,
     },
     /// One side of a connection over a [`LinkConfig`](super::LinkConfig) link receives an ACK.
@@ -79,7 +79,7 @@ pub enum Event {
 pub(super) struct Events {
     queue: BTreeMap<EventKey, Event>,
     next: u64,
-    /// What would have arrived by now, if its link were not clogged.
+    /// Deliveries that are overdue because their link is clogged.
     held: Vec<Event>,
     driver: Option<Waker>,
     /// The earliest time for which a madsim timer is set.

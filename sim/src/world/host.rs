@@ -16,7 +16,7 @@ use tokio::sync::mpsc::UnboundedSender;
 pub enum Power {
     /// Powered on, though its process may be dead.
     On,
-    /// It responds to nothing, and has lost its memory.
+    /// Powered off: it responds to nothing, and its memory is lost.
     Off,
 }
 
@@ -27,7 +27,7 @@ const FIRST_EPHEMERAL: u16 = 32_768;
 pub struct Host {
     /// Whether it is powered on.
     pub power: Power,
-    /// Its monotonic and wall clocks.
+    /// The host's monotonic and wall clocks.
     pub clock: NodeClock,
     /// The source of [`muster::runtime::Runtime::random`].
     pub rng: Prng,
@@ -94,7 +94,7 @@ impl Host {
         if self.lacks_descriptors { Err(std::io::Error::from_raw_os_error(24)) } else { Ok(()) }
     }
 
-    /// A port for a socket that asked for any.
+    /// Allocates a port for a socket bound to port 0.
     pub fn ephemeral_port(&mut self) -> u16 {
         let port = self.next_port;
         self.next_port = port.checked_add(1).unwrap_or(FIRST_EPHEMERAL);

@@ -21,11 +21,11 @@ pub enum Topic {
 /// One line of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JournalEntry {
-    /// When it began.
+    /// When the event began, in virtual time.
     pub at: u64,
     /// The category.
     pub topic: Topic,
-    /// What happened.
+    /// A description of the event.
     pub text: String,
 }
 

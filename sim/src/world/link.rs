@@ -22,7 +22,7 @@ impl LinkConfig {
     /// The slowest that Muster supports: 1 Mbit/s.
     pub const MIN_BANDWIDTH: u32 = 125_000;
 
-    /// The most bytes that one connection has in flight: what the link holds, and its queue.
+    /// The maximum bytes in flight per connection: the bandwidth-delay product plus the queue.
     pub fn max_window(&self) -> usize {
         (((self.round_trip + self.queue).as_micros() * u128::from(self.bandwidth) / 1_000_000) as usize).max(INITIAL_WINDOW)
     }

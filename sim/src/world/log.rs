@@ -59,7 +59,7 @@ impl Subscriber for Capture {
                 w.trace.print(now, host_id.0, format_args!("log {}", text.0));
             }
             let host = w.host(host_id);
-            // An agent's log leaves echoed errors out.
+            // The agent's own log omits echoed errors.
             let is_excused = host.has_met_failure || metadata.target().starts_with(muster::agent::ECHOED_ERRORS);
             if *metadata.level() == Level::ERROR && !is_excused {
                 w.fail("M2-no-errors", format!("{host_id} logged {}", text.0));

@@ -220,7 +220,7 @@ impl World {
         self.hosts.get_mut(&host_id).expect("a host of this world")
     }
 
-    /// Whether what `from` sends to `to` now would reach a host that runs.
+    /// Whether a packet from `from` would now reach `to`, and `to` is powered on.
     pub fn reaches(&self, from: HostId, to: HostId) -> bool {
         self.network.is_open(from, to) && self.hosts.get(&to).is_some_and(|host| host.power == Power::On)
     }

@@ -28,7 +28,7 @@ pub struct NetworkConfig {
     pub tail: Duration,
     /// Bytes per second on each link.
     pub bandwidth: Option<u32>,
-    /// What the firewalls of hosts drop.
+    /// The traffic that each host's firewall drops.
     pub blocked: Vec<(HostId, Traffic)>,
     /// Directed links on which everything is held; `None` stands for every host.
     pub clogged: Vec<(Option<HostId>, Option<HostId>)>,
@@ -52,7 +52,7 @@ const MAX_QUEUE: u64 = 200_000_000;
 /// Shortest retransmission timeout of TCP, as Linux has it.
 pub const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 
-/// The fate of one datagram.
+/// The delivery outcome of one datagram.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flight {
     /// When each copy arrives. Empty: lost.
@@ -136,7 +136,7 @@ impl Network {
         }
     }
 
-    /// Whether anything sent `from` one host now reaches the network of the other. A host always reaches itself.
+    /// Whether the directed link is uncut. A host always reaches itself.
     pub fn is_open(&self, from: HostId, to: HostId) -> bool {
         from == to || !self.cuts.contains_key(&(from, to))
     }

@@ -31,7 +31,7 @@ fn applied(server: u8, at: u64, index: u64, kv: KvCommand) -> Applied {
     }
 }
 
-/// x=a at 5, x=b at 6, y=c at 7, x gone at 8; each applied by two servers.
+/// x=a at 5, x=b at 6, y=c at 7, x deleted at 8; each applied by two servers.
 fn log() -> Vec<Applied> {
     let always = Condition::Always;
     let entries =

@@ -11,7 +11,7 @@ use crate::record::Violation;
 /// A deliberate bug, and how it must be detected.
 #[derive(Debug, Clone, Copy)]
 pub struct Planted {
-    /// What `--plant` calls it.
+    /// The name for `--plant`.
     pub name: &'static str,
     /// The name in the product's code. Differs from `name` if one bug is listed for a second scenario.
     pub switch: &'static str,

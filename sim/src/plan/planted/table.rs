@@ -154,8 +154,8 @@ pub const ALL: &[Planted] = &[
         .about("a client agent forgets a response that bypassed its cache, and later returns a lower index"),
 ];
 
-/// Faults that older plan files may plant, and that violate no invariant: this one costs at most 250 ms of the 3 s that
-/// `X6-quick-answers` allows.
+/// Faults that older plan files may plant, but that violate no invariant: `late-failure-news` costs at most 250 ms of
+/// the 3 s that `X6-quick-answers` allows.
 pub const HARMLESS: &[Planted] = &[planted("late-failure-news", "federation", &["X6-quick-answers"], 0)
     .about("an RPC to another datacenter learns of its server's failure only once it counts as slow")];
 

@@ -72,7 +72,7 @@ fn everyone_alive(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     agents.len() == all && agents.values().all(|agent| alive(agent) == all) && cluster.leader().is_some()
 }
 
-/// Whether it has declared everyone else dead.
+/// Whether `lost` has declared all other members dead.
 fn sees_nobody(cluster: &Cluster<RealAgent>, plan: &Plan, lost: HostId) -> bool {
     let Some(agent) = cluster.agent(lost) else { return false };
     let view = agent.view();

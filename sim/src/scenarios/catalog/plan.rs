@@ -17,7 +17,7 @@ pub const FIRST_PORT: u16 = 9_000;
 pub struct Timed<T> {
     /// The time since the start of the fault phase.
     pub at: Duration,
-    /// What is done then.
+    /// The action to perform.
     pub what: T,
 }
 
@@ -39,9 +39,9 @@ pub struct Watcher {
     pub machine: HostId,
     /// The agent that it always queries.
     pub asked: HostId,
-    /// Its query.
+    /// The query that it repeats.
     pub subject: Subject,
-    /// Its consistency mode.
+    /// The consistency mode of its reads.
     pub staleness: Staleness,
     /// The wait of its blocking queries; `None` if it polls.
     pub wait: Option<Duration>,

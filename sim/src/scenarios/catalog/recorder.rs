@@ -95,19 +95,19 @@ impl CatalogRecorder {
         recording.seen.wipes.push(Wipe { instance, invoked: now() });
     }
 
-    /// A check inside an agent changed.
+    /// Records a status change of a check inside an agent.
     pub fn inside(&self, inside: CheckTransition) {
         trace_line(format_args!("inside {inside:?}"));
         self.lock().seen.inside.push(inside);
     }
 
-    /// A read was answered.
+    /// Records an answered read.
     pub fn observed_read(&self, observed_read: ObservedRead) {
         trace_line(format_args!("look {observed_read:?}"));
         self.lock().seen.reads.push(observed_read);
     }
 
-    /// A lookup by DNS was answered.
+    /// Records an answered DNS lookup.
     pub fn lookup(&self, lookup: ObservedLookup) {
         trace_line(format_args!("{lookup:?}"));
         self.lock().seen.lookups.push(lookup);

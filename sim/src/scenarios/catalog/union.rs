@@ -1,4 +1,4 @@
-//! Comparing the catalog with what the agents have registered.
+//! Compares the catalog with the agents' registrations.
 
 use super::TIMEOUT;
 use super::plan::CatalogPlan;
@@ -36,7 +36,7 @@ pub async fn settle(cluster: &Cluster<RealAgent>, plan: &CatalogPlan, recorder: 
     }
 }
 
-/// Where the leader's catalog and the agents differ.
+/// The differences between the leader's catalog and the agents.
 pub fn differences(cluster: &Cluster<RealAgent>, plan: &Plan) -> Vec<String> {
     let Some(state) = leader_state(cluster) else { return vec!["nobody leads".to_owned()] };
     let mut found = Vec::new();

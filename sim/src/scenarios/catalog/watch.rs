@@ -36,7 +36,7 @@ pub async fn watch(place: usize, plan: Arc<CatalogPlan>, recorder: CatalogRecord
     }
 }
 
-/// One read; its index if it was answered.
+/// Performs one read. Returns its index if it was answered.
 async fn observed_read(number: u32, watcher: &Watcher, connection: &mut Connection, recorder: &CatalogRecorder, after: u64) -> Option<u64> {
     let wait = watcher.wait.filter(|_| after > 0).unwrap_or_default();
     let path = path(watcher, after, wait);

@@ -1,5 +1,5 @@
-//! A client that follows a change stream. It resumes at any agent, rereads after a gap, sometimes reads slowly, and
-//! sometimes asks for a future index.
+//! A client that subscribes to a change stream. It resumes at any agent, rereads after a gap, sometimes reads slowly,
+//! and sometimes asks for a future index.
 
 use super::plan::RARE;
 use super::recorder::{ChangesRecorder, now};
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// Timeout for the response headers. A read waits up to 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(9);
-/// Idle timeout. A live agent sends a keep-alive every 15 s. The follower sends nothing, so it would not otherwise
+/// Idle timeout. A live agent sends a keep-alive every 15 s. The subscriber sends nothing, so it would not otherwise
 /// notice that the agent's host lost power.
 const SILENCE: Duration = Duration::from_secs(20);
 
@@ -36,7 +36,7 @@ struct Follower {
     missed: Option<Index>,
 }
 
-/// Runs a follower.
+/// Runs one subscriber.
 pub async fn follow(schedule: Schedule, prefix: Arc<str>, observations: ChangesRecorder) {
     let (number, rng, plan) = (schedule.program().number.into(), schedule.rng(), schedule.plan);
     let mut follower = Follower { number, prefix, rng, plan, observations, position: None, missed: None };

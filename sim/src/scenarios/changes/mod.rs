@@ -1,5 +1,5 @@
-//! The `changes` scenario: writers, followers of change streams, and clients that save and restore archives run under
-//! faults. After the faults every change must reach every follower.
+//! The `changes` scenario: writers, subscribers of change streams, and clients that save and restore archives run under
+//! faults. After the faults every change must reach every subscriber.
 
 mod follower;
 mod keeper;

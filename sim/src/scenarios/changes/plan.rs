@@ -10,13 +10,13 @@ pub const PREFIX: &str = "s/";
 /// The prefix of keys with a TTL. No client sees them expire, so their histories are incomplete.
 pub const BRIEF: &str = "s/brief/";
 
-/// The prefix of rarely written keys, whose followers mostly get keep-alives.
+/// The prefix of rarely written keys, whose subscribers mostly get keep-alives.
 pub const RARE: &str = "s/rare/";
 
-/// How long followers listen after the last write: enough for delivery, and for all TTLs to expire.
+/// How long subscribers listen after the last write: enough for delivery, and for all TTLs to expire.
 const LISTENING: Duration = Duration::from_secs(20);
 
-/// The parameters of its generated plans.
+/// The parameters of generated `changes` plans.
 pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(8),
@@ -38,7 +38,7 @@ pub fn end(plan: &Plan) -> Duration {
     until(plan) + LISTENING
 }
 
-/// In about half of the runs something is restored.
+/// About half of the runs include a restore.
 fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
     let (mut rng, until) = (Prng::new(plan.seed, "changes", 0), until(plan));
     let keys = rng.within(3..8);

@@ -18,7 +18,7 @@ pub struct Archive {
     pub file: Bytes,
     /// Digest of the state in it.
     pub state: u128,
-    /// Its values of the keys that have a history.
+    /// The archive's values of the keys that have a history.
     pub rows: Vec<(String, String)>,
 }
 
@@ -35,7 +35,7 @@ impl ChangesRecorder {
         std::mem::take(&mut self.lock().seen)
     }
 
-    /// A follower stopped listening.
+    /// Records a finished change stream.
     pub fn followed(&self, followed: FollowedStream) {
         trace_line(format_args!("{followed:?}"));
         self.lock().seen.streams.push(followed);
@@ -53,12 +53,12 @@ impl ChangesRecorder {
         self.lock().seen.reread.push(reread);
     }
 
-    /// A transaction read several keys.
+    /// Records a transaction that read several keys.
     pub fn txn_read(&self, txn_read: TxnRead) {
         self.lock().seen.txn_reads.push(txn_read);
     }
 
-    /// An archive was fetched.
+    /// Records a downloaded archive, and keeps it for restores.
     pub fn saved(&self, saved: Saved, archive: Archive) {
         trace_line(format_args!("saved {:?} of index {} at {}", saved.freshness, saved.index, saved.invoked));
         let mut recording = self.lock();

@@ -100,7 +100,7 @@ impl Writer {
             let refused = Completion::Wrote { at: now(), took: false };
             let outcome = match &response {
                 Ok(Outcome::Ok(Some(_))) => Completion::Wrote { at: now(), took: true },
-                // The one condition did not hold, and nothing else was done.
+                // The only condition failed, so the transaction had no effect.
                 Ok(Outcome::Ok(None)) if matches!(action, Action::Cas { .. }) => refused,
                 Ok(Outcome::Ok(None)) | Ok(Outcome::Failed) => Completion::Failed,
                 Ok(Outcome::Unknown) | Err(_) => Completion::Unknown,

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Where it listens.
+/// The path of the engine's Unix socket.
 pub const SOCKET: &str = "/run/docker.sock";
 
 /// The newest and oldest API versions of real engines.
@@ -44,7 +44,7 @@ impl Engine {
         self.0.lock().expect("no panic while held")
     }
 
-    /// Starts it with a random version.
+    /// Starts the engine with a random API version.
     pub fn start(&self) {
         let (host, life) = {
             let mut state = self.state();
@@ -63,7 +63,7 @@ impl Engine {
         }));
     }
 
-    /// Stops it. Its containers keep running.
+    /// Stops the engine. Its containers keep running.
     pub fn stop(&self) {
         let mut state = self.state();
         state.life += 1;
@@ -101,7 +101,7 @@ impl Engine {
         }
     }
 
-    /// A container changes, and the event is lost.
+    /// Changes a container without sending an event.
     pub fn change_silently(&self, id: &str, container: Value) {
         self.state().containers.insert(id.to_owned(), container);
     }

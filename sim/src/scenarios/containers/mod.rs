@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 /// By service ID: the fingerprint of the registration, and the status of its Docker check.
 type Registrations = BTreeMap<String, (String, Option<String>)>;
 
-/// Lets containers, engine and agent come and go, then compares.
+/// Randomly starts and stops containers, engine and agent, then compares the registrations.
 pub async fn containers() -> Findings {
     let mut rng = Prng::new(world::with(|w| w.seed), "containers", 0);
     configure(AGENT, "docker", json!({"enabled": true, "socket": SOCKET}));

@@ -81,7 +81,7 @@ pub async fn full_disk() -> Findings {
     Findings { violations, counts: BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]) }
 }
 
-/// Reads a key back: it must hold the last value acknowledged, or one that was tried later.
+/// Reads a key back: it must hold the last value acknowledged, or one from a later attempt.
 async fn lost(cluster: &Cluster<RealAgent>, key: u64, written: KeyWrites) -> Option<Violation> {
     let end = now() + COMES_BACK_WITHIN.as_nanos() as u64;
     while now() < end {

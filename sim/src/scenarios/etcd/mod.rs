@@ -11,9 +11,9 @@ use crate::scenarios::Scenario;
 /// A published bug of etcd.
 #[derive(Debug, Clone, Copy)]
 pub struct Bug {
-    /// Its number among etcd's issues.
+    /// The etcd issue number.
     pub number: u32,
-    /// What went wrong.
+    /// A description of the bug.
     pub what: &'static str,
     /// How Muster is tested against it.
     pub counterpart: Counterpart,
@@ -22,16 +22,16 @@ pub struct Bug {
 /// How Muster is tested against a bug.
 #[derive(Debug, Clone, Copy)]
 pub enum Counterpart {
-    /// Runs that would show it here.
+    /// A scenario that would expose the bug in Muster.
     Runs(Runs),
-    /// It cannot happen, for this reason.
+    /// The bug cannot happen in Muster, for this reason.
     None(&'static str),
 }
 
 /// A scenario that would expose the same kind of bug.
 #[derive(Debug, Clone, Copy)]
 pub struct Runs {
-    /// What `--scenario` calls them.
+    /// The name for `--scenario`.
     pub name: &'static str,
     /// The base scenario.
     pub scenario: &'static str,
@@ -54,17 +54,17 @@ impl Runs {
     }
 }
 
-/// The runs called `name`.
+/// The etcd scenario called `name`.
 pub fn named(name: &str) -> Option<Scenario> {
     runs().find(|runs| runs.name == name).map(|runs| runs.scenario())
 }
 
-/// The scenario called `name`, be it one of the record's or any other.
+/// The scenario called `name`, whether an etcd scenario or any other.
 pub fn find(name: &str) -> Option<Scenario> {
     Scenario::named(name).or_else(|| named(name))
 }
 
-/// All runs, in the order of the record.
+/// All etcd scenarios, by issue number.
 pub fn runs() -> impl Iterator<Item = &'static Runs> {
     RECORD.iter().filter_map(|bug| match &bug.counterpart {
         Counterpart::Runs(runs) => Some(runs),

@@ -4,7 +4,7 @@ use super::{Bug, Counterpart, Runs, on_short_logs, under};
 use crate::plan::ScenarioOverrides;
 use crate::plan::fault_kind::FaultKind::{Clock, Delay, DiskFull, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash};
 
-/// All of them, by number.
+/// The bugs, sorted by issue number.
 pub const RECORD: &[Bug] = &[
     Bug {
         number: 12_528,

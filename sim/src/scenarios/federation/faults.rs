@@ -15,11 +15,11 @@ use std::time::Duration;
 pub enum WanFault {
     /// A datacenter is partitioned from both others.
     FullCut,
-    /// What one datacenter sends to another is lost.
+    /// A one-way partition between two datacenters.
     OneWayCut,
     /// Two datacenters reach only the third.
     MissingSide,
-    /// A link comes and goes every few seconds.
+    /// A link flaps every few seconds.
     Flapping,
     /// The leader of a datacenter is frozen, later all its servers.
     Frozen,

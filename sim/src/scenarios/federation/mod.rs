@@ -95,7 +95,7 @@ fn set_up(plan: &Plan, fault: WanFault, rng: &mut Prng) {
         configure(host, "primary_datacenter", json!("dc1"));
         configure(host, "node_name", json!(HostId(host.0 - if is_spare { 4 } else { 0 }).to_string()));
         configure(host, "retry_join", neighbours.iter().map(|server| server.ip().to_string()).collect());
-        // Scaled down, as 72 hours are to a partition of a week.
+        // Scaled down in the ratio of 72 hours to a one-week partition.
         configure(host, "reconnect_timeout_wan", json!("20s"));
         if plan.servers.contains(&host) {
             configure(host, "bootstrap_expect", json!(3));
@@ -115,7 +115,7 @@ fn set_up(plan: &Plan, fault: WanFault, rng: &mut Prng) {
     configure(HostId(31), "retry_join_wan", json!([HostId(12).ip().to_string()]));
 }
 
-/// From each host of one datacenter to each of another.
+/// All host pairs from one datacenter to another.
 fn ways(from: u8, to: u8) -> impl Iterator<Item = (HostId, HostId)> {
     hosts_of(from).flat_map(move |from| hosts_of(to).map(move |to| (from, to)))
 }

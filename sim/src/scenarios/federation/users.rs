@@ -26,7 +26,7 @@ pub(super) async fn prepare() -> Result<(), String> {
     insist(client_of(1), Method::POST, "/v1/query", &query).await.map(drop)
 }
 
-/// Runs one client from each datacenter to each, and one more in each that manages ACLs.
+/// Runs a client for each ordered pair of datacenters, and an ACL client in each datacenter.
 pub(super) async fn work(seed: u64, history: Arc<Mutex<WanHistory>>) {
     let pairs = DATACENTERS.into_iter().flat_map(|from| [Some(1), Some(2), Some(3), None].map(|to| (from, to)));
     let history = &*history;
@@ -45,7 +45,7 @@ pub(super) async fn work(seed: u64, history: Arc<Mutex<WanHistory>>) {
                 Some(to) => user.work_in(to).await,
                 None => user.manage_acls().await,
             }
-            // Little is learned in the middle of a long cut.
+            // Requests in the middle of a long partition test little.
             let is_dull = history.lock().expect("no panic while held").is_deep_in_trouble(now());
             KernelWait::after(user.rng.millis(if is_dull { 4_000..5_000 } else { 10..400 })).await;
         }
@@ -58,9 +58,9 @@ struct WanUser<'a> {
     history: &'a Mutex<WanHistory>,
     connection: Connection,
     rng: Prng,
-    /// Paths of the ACL rows that it made.
+    /// Paths of the ACL objects that this client created.
     made: Vec<String>,
-    /// Of the last read.
+    /// The index of the last read.
     index: u64,
 }
 

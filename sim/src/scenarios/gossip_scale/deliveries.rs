@@ -71,7 +71,7 @@ mod tests {
         Fired { at: Instant::ZERO, by, event: Arc::new(UserEvent { id, at, name, payload, scope: Scope::default(), after: Vec::new() }) }
     }
 
-    /// Member 0 fires 1 and 2, member 1 hears 2 and fires 3.
+    /// Member 0 fires 1 and 2; member 1 receives 2 and fires 3.
     fn sent_events() -> Vec<SentEvent> {
         let so_far = [heard(0, 1, 1), heard(0, 2, 2), heard(1, 1, 1), heard(1, 2, 2)];
         vec![SentEvent::after(&[], 0, 1), SentEvent::after(&so_far[..1], 0, 2), SentEvent::after(&so_far, 1, 3)]

@@ -60,7 +60,7 @@ fn simulate(seed: u64) -> GossipSample {
     GossipSample { seed, values: [last].into_iter().chain(counts.map(|count| count as f64)).collect() }
 }
 
-/// Milliseconds until the last member hears an event in a quiet pool.
+/// Milliseconds until the last member receives an event in a quiet pool.
 fn peace(world: &mut GossipWorld) -> f64 {
     let began = world.now();
     world.input(7, GossipInput::Fire { event: event(1) });

@@ -9,7 +9,7 @@ const MEMBERS: usize = 30;
 const CUT: Duration = Duration::from_secs(3600);
 const GIVE_UP: Duration = Duration::from_secs(300);
 
-/// An hour apart: in halves, in thirds, or everybody alone, by turns.
+/// An hour-long partition: into halves, thirds or single members, depending on the seed.
 pub const PARTITION: GossipScenario = GossipScenario {
     name: "partition-hour",
     goal: "after a full partition of an hour (halves, thirds, all isolated) membership converges within a minute",

@@ -10,15 +10,15 @@ pub struct GossipScenario {
     pub name: &'static str,
     /// The target, as text.
     pub goal: &'static str,
-    /// What each run measures.
+    /// The names of the values that each run measures.
     pub columns: &'static [&'static str],
-    /// One run.
+    /// Runs one seed.
     pub simulate: fn(seed: u64) -> GossipSample,
     /// Checks all samples against the target.
     pub check: fn(&[GossipSample]) -> Verdict,
 }
 
-/// What one run measured.
+/// The measurements of one run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GossipSample {
     /// The run's seed.
@@ -39,7 +39,7 @@ pub struct Verdict {
 /// A scenario run for many seeds.
 #[derive(Debug, Clone)]
 pub struct GossipReport {
-    /// What was run.
+    /// The scenario that produced the samples.
     pub scenario: GossipScenario,
     /// One per seed.
     pub samples: Vec<GossipSample>,

@@ -16,7 +16,7 @@ pub const FORM: GossipScenario = GossipScenario {
     check,
 };
 
-/// Restarted members have forgotten their incarnation, and the others hold them for alive or failed at a later one.
+/// Restarted members have lost their incarnation number; the others consider them alive or failed at a higher one.
 pub const MASS_RESTART: GossipScenario = GossipScenario {
     name: "mass-restart",
     goal: "half of 60 members restart at once without state, half of those after being declared dead: membership converges within 30 s",

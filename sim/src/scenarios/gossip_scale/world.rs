@@ -22,7 +22,7 @@ const SOCKET_BUFFER: usize = 512;
 
 #[derive(Debug)]
 enum PoolEvent {
-    /// Its timer fires, unless it was reset.
+    /// The member's timer fires, unless it was reset.
     Wake,
     Datagram {
         from: usize,
@@ -41,7 +41,7 @@ enum PoolEvent {
     Expire {
         id: StreamId,
     },
-    /// It runs again.
+    /// A paused member resumes.
     Resume,
 }
 
@@ -102,7 +102,7 @@ pub struct Noticed {
     pub event: MemberEvent,
 }
 
-/// A user event that a member heard.
+/// A user event that a member received.
 #[derive(Debug, Clone)]
 pub struct Fired {
     /// When the event arrived.
@@ -125,7 +125,7 @@ pub struct GossipWorld {
     pub replies: Vec<GossipOutput>,
     /// If set, captures the datagrams that are sent, with their senders.
     pub overheard: Option<Vec<(usize, Bytes)>>,
-    /// A member that gets everything this much later.
+    /// A member whose incoming messages are delayed, and the delay.
     pub slow: Option<(usize, Duration)>,
     now: Instant,
     rng: ChaCha8Rng,

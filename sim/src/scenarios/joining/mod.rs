@@ -12,7 +12,7 @@ use crate::harness::{Cluster, RealAgent};
 use crate::record::HostId;
 use std::collections::BTreeSet;
 
-/// Whether one server leads, and all of `servers` know it and have a vote in one configuration.
+/// Whether there is one leader, and all `servers` know it and are voters of one configuration.
 pub fn is_one_cluster(cluster: &Cluster<RealAgent>, servers: &[HostId]) -> bool {
     let agents = cluster.agents();
     let view = |host: &HostId| {

@@ -33,7 +33,7 @@ struct Stage {
     violations: Vec<Violation>,
 }
 
-/// Kills and replaces client agents and a server, and has the name of a member claimed that is only partitioned.
+/// Kills and replaces client agents and a server, then lets a node claim a partitioned member's name.
 pub async fn replaced() -> Findings {
     let mut rng = Prng::new(world::with(|w| w.seed), "replaced", 0);
     let servers = [&SERVERS[..], &[NEW_SERVER]].concat();
@@ -65,7 +65,7 @@ impl Stage {
         self.violations.push(Violation { id, message, at: now() });
     }
 
-    /// Whether everybody knows the member called `name` at `place` and nowhere else, and the catalog lists it there as
+    /// Whether all agents know the member called `name` at `place` and nowhere else, and the catalog lists it there as
     /// healthy.
     fn serves(&self, name: HostId, place: HostId) -> bool {
         let agents = self.cluster.agents();
@@ -89,7 +89,7 @@ impl Stage {
         }
     }
 
-    /// `living` is partitioned, and another node claims its name meanwhile: it has to keep it.
+    /// Partitions `living` while `claimant` claims its name. `living` must keep the name.
     async fn claim_of_the_living(&mut self, living: HostId, claimant: HostId, rng: &mut Prng) {
         let others: Vec<HostId> = self.cluster.nodes.everyone().into_iter().filter(|host| *host != living).collect();
         cut(living, &others);
@@ -115,7 +115,7 @@ impl Stage {
             self.broken("J3-living-keep-their-names", format!("{living} is cut off, and to {by} its name is {claimant}'s"));
         }
         heal(living, &others);
-        // It goes on claiming for a while.
+        // The claimant keeps trying for a while.
         KernelWait::after(Duration::from_millis(rng.within(0..10_000))).await;
         self.cluster.nodes.crash(claimant, Crash::Process);
         if !until(TIMEOUT, || self.serves(living, living)).await {

@@ -58,7 +58,7 @@ impl Beacon {
         self.sign(&query, Some(value)).await
     }
 
-    /// What was written last.
+    /// The last value written.
     fn value(&self) -> String {
         format!("{}-{}", self.key, self.written)
     }

@@ -102,7 +102,7 @@ impl Contender {
         self.unlock(lock, &mine).await;
     }
 
-    /// The token of a lock that the key says is ours.
+    /// The fencing token, if the key shows our session as its holder.
     async fn token(&mut self, lock: u64, mine: &OwnSession) -> Option<LockToken> {
         let reply = self.connection.ask(Method::GET, &format!("/v1/kv/lock/{lock}"), Bytes::new(), TIMEOUT).await.ok()?;
         if reply.status != 200 {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Timeout of requests that do not block.
 const TIMEOUT: Duration = Duration::from_secs(9);
-/// How often a client tries to get its session and its lock, and the pause between: the cluster has to form first.
+/// Attempts to get a session and a lock while the cluster forms, and the delay between them.
 const ATTEMPTS: u32 = 80;
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long a dead host may keep its locks: gossip must detect the death, and the leader must accept it.
@@ -27,7 +27,7 @@ enum Ends {
     Never,
 }
 
-/// The ways to ask for a session's checks. `own` is a check that its client keeps passing.
+/// The variants of a session's check list. `own` is a check that its client keeps passing.
 const ASKED: &[(&str, Ends)] = &[
     (r#"{"LockDelay":"1ms"}"#, Ends::WithItsNode),
     (r#"{"LockDelay":"1ms","Checks":["own"]}"#, Ends::WithItsNode),
@@ -39,11 +39,11 @@ const ASKED: &[(&str, Ends)] = &[
 /// The result of waiting for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Waited {
-    /// The holder kept it all the time.
+    /// The lock was never released.
     InVain,
-    /// It became free, and the first request got it.
+    /// The lock was released, and the first request acquired it.
     Got,
-    /// It became free, and the first request was refused.
+    /// The lock was released, but the first request was rejected.
     Refused,
     /// A request got no response.
     Unknown,
@@ -131,7 +131,7 @@ async fn hold(machine: HostId, number: usize, asked: &'static str) -> Option<Hel
     None
 }
 
-/// Waits until the lock is free, and asks for it at once.
+/// Waits until the lock is free, then tries to acquire it at once.
 async fn wait(server: HostId, held: Held) -> Waited {
     let mut agent = Connection::new(server);
     let Some(session) = create(&mut agent, r#"{"Checks":null,"LockDelay":"1ms"}"#).await else { return Waited::Unknown };

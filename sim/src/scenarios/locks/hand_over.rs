@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fmt, io};
 
-/// Both are longer than a hand-over may take: only a release can make it in time.
+/// The TTL and the lock-delay both exceed the hand-over limit, so only a release can meet it.
 const TTL: Duration = Duration::from_secs(3600);
 const LOCK_DELAY: Duration = Duration::from_secs(60);
 /// How long a contender waits for the lock.
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(50);
 /// How long a hand-over may take without faults, and while a server restarts.
 const CALM: Duration = Duration::from_secs(5);
 const TROUBLED: Duration = Duration::from_secs(40);
-/// How often a session is asked for: the cluster has to form first.
+/// Attempts to create a session while the cluster forms.
 const ATTEMPTS: u32 = 80;
 
 /// The product's client transport on the simulated network.
@@ -62,7 +62,7 @@ pub async fn hand_over() -> Findings {
     Findings { violations, counts }
 }
 
-/// Fills a mutex or a semaphore, has one more wait, and kills a holder.
+/// Fills a mutex or a semaphore, queues one waiter, and kills a holder.
 async fn round(
     cluster: &Cluster<RealAgent>,
     plan: &Plan,

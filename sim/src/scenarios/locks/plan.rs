@@ -5,7 +5,7 @@ use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverri
 use crate::record::Prng;
 use std::time::Duration;
 
-/// The parameters of its generated plans.
+/// The parameters of generated `locks` plans.
 pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(20),

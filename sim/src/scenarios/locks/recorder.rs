@@ -27,7 +27,7 @@ impl LocksRecorder {
         (std::mem::take(&mut recording.seen), std::mem::take(&mut recording.history))
     }
 
-    /// A session was created.
+    /// Records a created session.
     pub fn created(&self, created: Created) {
         trace_line(format_args!("{created:?}"));
         self.lock().seen.sessions.push(created);
@@ -39,7 +39,7 @@ impl LocksRecorder {
         self.lock().seen.renewals.push(renewal);
     }
 
-    /// A lock was taken.
+    /// Records an acquired lock.
     pub fn taken(&self, taken: Taken) {
         trace_line(format_args!("{taken:?}"));
         self.lock().seen.taken.push(taken);
@@ -65,7 +65,7 @@ impl LocksRecorder {
         self.lock().seen.verified.push(verified);
     }
 
-    /// Keys were read that are only written together.
+    /// Records a read of keys that are only written together.
     pub fn tuple(&self, tuple: Tuple) {
         self.lock().seen.tuples.push(tuple);
     }
@@ -76,7 +76,7 @@ impl LocksRecorder {
         self.lock().seen.signs.push(sign);
     }
 
-    /// A transaction is over.
+    /// Records a finished transaction.
     pub fn operation(&self, operation: Operation) {
         self.lock().history.operations.push(operation);
     }

@@ -27,7 +27,7 @@ pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
         let action = action(&step.op, format!("{number}-{written}").into(), version);
         let invoked = now();
         let operations = operations(&action, &mut rng);
-        // One that names no key reads all of them.
+        // An operation that names no key reads all of them.
         let asked = if operations.len() == 1 { KEYS.len() } else { operations.len() };
         let response = txn::ask(&mut connection, operations, TIMEOUT).await;
         let outcome = outcome(&action, response, asked, &recorder);
@@ -54,7 +54,7 @@ fn operations(action: &Action, rng: &mut Prng) -> Vec<Value> {
         Action::DeleteCas { expect } => [txn::delete_cas(KEYS[chosen], *expect)].into_iter().chain(others().map(txn::delete)).collect(),
         Action::Transaction(_) => unreachable!("the keys of a tuple are checked as one register, by single requests"),
         Action::Get { .. } if rng.chance(300_000) => vec![txn::show_tree(PREFIX)],
-        // Some of them are enough: they are all alike.
+        // A subset is enough, since all keys have the same value.
         Action::Get { .. } => KEYS[chosen.min(KEYS.len() - 2)..].iter().map(|key| txn::show(key)).collect(),
     }
 }

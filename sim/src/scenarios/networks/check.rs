@@ -43,16 +43,16 @@ pub(super) struct Served {
     pub(super) what: String,
     pub(super) purpose: Purpose,
     pub(super) time: Range<Nanos>,
-    /// Of a large value or response; otherwise 0.
+    /// The size of a large value or response; otherwise 0.
     pub(super) bytes: u64,
     pub(super) error: Option<String>,
 }
 
 /// The requests of a run, and the times of disruptions.
 pub(super) struct Ledger {
-    /// Of the slowest link, in bytes per second.
+    /// The bandwidth of the slowest link, in bytes per second.
     bandwidth: u64,
-    /// Of the longest link.
+    /// The longest round trip of any link.
     round_trip: Nanos,
     entries: Mutex<LedgerEntries>,
 }
@@ -81,7 +81,7 @@ impl Ledger {
         self.entries().served.push(served);
     }
 
-    /// Faults begin or end. The end counts too, because a server that returns may bring a higher term.
+    /// Records the start or end of faults. The end counts because a returning server may bring a higher term.
     pub(super) fn note_disruption(&self) {
         self.entries().disruptions.push(now());
     }
@@ -131,7 +131,7 @@ impl Ledger {
     }
 }
 
-/// Waits until every server has applied what any had when the faults ended.
+/// Waits until every server reaches the highest index that was applied when the faults ended.
 pub(super) async fn catch_up(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &Ledger) -> Result<(), String> {
     let applied = |host: &HostId| cluster.agent(*host).and_then(|agent| agent.raft_status()).map_or(0, |status| status.applied);
     let goal = plan.servers.iter().map(applied).max().unwrap_or_default();

@@ -28,7 +28,7 @@ pub(super) async fn round(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &Le
     }
     let (outside, core) = servers.split_at(servers.len() / 2);
     match rng.below(6) {
-        // These two exempt from no time limit.
+        // These two faults suspend no time limit.
         0 => inject(vec![Fault::Stop(FaultTarget::At(outside[0]))], FAULTS_LAST).await,
         1 => {
             for _ in 0..4 {

@@ -68,7 +68,7 @@ impl NetworkUser {
         }
     }
 
-    /// Makes a request for the ledger, and says whether it succeeded.
+    /// Sends a request, records it in the ledger, and returns whether it succeeded.
     async fn ask(&mut self, purpose: Purpose, (method, path): (Method, &str), body: Bytes, bytes: usize) -> bool {
         let (began, what) = (now(), format!("{method} {path}"));
         let error = self.send(method, path, body).await.err();
@@ -77,7 +77,7 @@ impl NetworkUser {
         succeeded
     }
 
-    /// Makes a request for the ledger and for the linearizability checker.
+    /// Sends a request, and records it in the ledger and the linearizability history.
     async fn record(&mut self, purpose: Purpose, action: Action) {
         let (began, what) = (now(), format!("{action:?}"));
         let error = (self.kv_client.single(&"small".into(), action).await == RequestResult::Failed)
@@ -85,7 +85,7 @@ impl NetworkUser {
         self.ledger.note(Served { agent: self.agent, what, purpose, time: began..now(), bytes: 0, error });
     }
 
-    /// With pauses in which a leader's lease runs out unless heartbeats renew it.
+    /// Writes with gaps long enough for the leader's lease to expire unless heartbeats renew it.
     async fn write_small(mut self) {
         while self.pause(200..4_000).await {
             let value = format!("{}-{}", self.agent, now()).into();
@@ -122,7 +122,7 @@ impl NetworkUser {
         }
     }
 
-    /// Counts up, and once more after the end, so that every blocking query returns.
+    /// Increments the watched key, once more after the end so that every blocking query returns.
     async fn change_watched(mut self) {
         for value in 1_u64.. {
             let goes_on = self.pause(8_000..20_000).await;

@@ -12,7 +12,7 @@ const SERVER: HostId = HostId(1);
 const CLIENTS: [HostId; 2] = [HostId(11), HostId(12)];
 const ROUNDS: u64 = 3;
 
-/// Fires events, and kills a client agent again and again.
+/// Fires events, and repeatedly kills a client agent.
 pub async fn events() -> Findings {
     Findings::of_script("G11-events-once", simulate().await)
 }

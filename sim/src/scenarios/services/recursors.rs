@@ -13,13 +13,13 @@ use std::time::Duration;
 const AGENT: HostId = HostId(1);
 const FAULTY: HostId = HostId(101);
 const SOUND: HostId = HostId(102);
-/// What the faulty recursor does, by the first label of the name that is asked for.
+/// The faulty recursor's behaviours, selected by the first label of the queried name.
 const FAULTS: [&str; 5] = ["silent", "wrong-id", "stale", "truncated", "garbled"];
-/// The port in a true response, and in a false one.
+/// The port in a correct response, and in a wrong one.
 const TRUE_PORT: u16 = 80;
 const FALSE_PORT: u16 = 666;
 
-/// Asks for outside names, with each fault of the recursor.
+/// Queries external names under each fault of the recursor.
 pub async fn recursors() -> Findings {
     Findings::of_script("D4-recursors", simulate().await)
 }

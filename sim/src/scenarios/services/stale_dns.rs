@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 
-/// Cuts a server off, lets an instance fail, and asks that server.
+/// Partitions a server, fails an instance, and queries that server.
 pub async fn stale_dns() -> Findings {
     Findings::of_script("D3-max-stale", simulate().await)
 }

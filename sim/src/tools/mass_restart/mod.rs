@@ -22,9 +22,9 @@ use std::time::Duration;
 /// The size of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {
-    /// Client agents.
+    /// The number of client agents.
     pub agents: u8,
-    /// Services.
+    /// The number of distinct services.
     pub services: u32,
     /// Instances on each agent.
     pub each: u32,

@@ -13,15 +13,15 @@ use std::time::Duration;
 /// A phase: from a trigger until convergence.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Phase {
-    /// Its name in the output.
+    /// The label in the output.
     pub name: &'static str,
-    /// How long it took, in virtual time.
+    /// The duration in virtual time.
     pub took: Duration,
     /// Entries added to the log.
     pub entries: u64,
-    /// The cost to the leader at its end.
+    /// The cost to the server that is leader at the end of the phase.
     pub leader: Cost,
-    /// What it cost the client agents together.
+    /// The total cost to the client agents.
     pub clients: Cost,
     /// CPU time of all agents, in seconds.
     pub cpu: f64,
@@ -30,7 +30,7 @@ pub struct Phase {
 }
 
 impl Phase {
-    /// About how much CPU time the leader took, in seconds, if a poll costs it as much as any other agent.
+    /// The leader's estimated CPU time in seconds, assuming that all task polls cost the same.
     pub fn leader_seconds(&self) -> f64 {
         self.cpu * self.leader.polls as f64 / self.polls.max(1) as f64
     }
@@ -41,11 +41,11 @@ impl Phase {
 pub struct RestartStats {
     /// The size of the cluster.
     pub size: Size,
-    /// Instances in the catalog at the end, those of the servers too.
+    /// Instances in the catalog at the end, including the servers' own.
     pub instances: usize,
     /// Checks that changed while the servers were gone.
     pub changed: u64,
-    /// Its phases.
+    /// The cost of each phase, in order.
     pub phases: Vec<Phase>,
 }
 
@@ -64,7 +64,7 @@ fn applied(cluster: &Cluster<RealAgent>) -> u64 {
 impl Meter {
     pub(super) fn begin(cluster: &Cluster<RealAgent>, plan: &Plan) -> Meter {
         let costs = plan.agents().into_iter().map(|host| (host, meter::cost(host))).collect();
-        // Servers that are gone come back with the log they had.
+        // Restarted servers keep their log.
         let applied =
             applied(cluster).max(world::with(|w| w.seen.with(|seen| seen.applied.iter().map(|entry| entry.index).max().unwrap_or(0))));
         Meter { began: world::with(|w| w.now()), applied, cpu: meter::cpu_seconds().unwrap_or_default(), costs }

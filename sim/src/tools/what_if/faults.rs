@@ -33,7 +33,7 @@ enum StoryFault {
     SlowCpu(u32),
     /// Parts per million of the packets to and from the target are lost.
     Loss(u32),
-    /// This is added to the latency to and from the target.
+    /// Extra latency to and from the target.
     Delay(Duration),
 }
 
@@ -76,7 +76,7 @@ impl StoryEvent {
         line.end().map(|()| StoryEvent { during, kind, target })
     }
 
-    /// The simulator's faults that make it happen to `hosts`.
+    /// The simulator faults that apply this event to `hosts`.
     fn faults(&self, hosts: &[HostId], story: &Story, leader: Option<HostId>) -> Vec<Fault> {
         let agents = story.agents.iter().filter(|agent| hosts.contains(&agent.host));
         let each = |fault: &dyn Fn(FaultTarget) -> Fault| agents.clone().map(|agent| fault(FaultTarget::At(agent.host))).collect();

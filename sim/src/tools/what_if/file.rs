@@ -110,11 +110,11 @@ struct RawFault {
 pub struct Expectations {
     /// The longest time without a leader.
     pub new_leader: Option<InWords<Duration>>,
-    /// The most elections.
+    /// The maximum number of elections.
     pub elections: Option<u64>,
-    /// The most false alarms.
+    /// The maximum number of false alarms.
     pub false_alarms: Option<u64>,
-    /// The zones that the next two apply to; empty: all.
+    /// The zones that `unavailable` and `stale` apply to; empty means all.
     pub zones: Vec<String>,
     /// The longest time without a response.
     pub unavailable: BTreeMap<Request, InWords<Duration>>,
@@ -124,25 +124,25 @@ pub struct Expectations {
     pub percent_of_seeds: Option<u8>,
 }
 
-/// One agent of a story.
+/// One agent of a scenario file.
 #[derive(Debug)]
 pub struct PlacedAgent {
     /// The host that it runs on.
     pub host: HostId,
     /// Such as `a-server-1`.
     pub name: String,
-    /// Its zone's number.
+    /// Index into [`Story::zones`].
     pub zone: usize,
     /// Whether it takes part in Raft.
     pub is_server: bool,
-    /// Its configuration from the user's files.
+    /// The configuration loaded from the user's files.
     pub config: Arc<Config>,
 }
 
 /// A parsed scenario file: a cluster, its faults and the expectations.
 #[derive(Debug)]
 pub struct Story {
-    /// The question that it answers.
+    /// The question that the scenario answers.
     pub about: String,
     /// How many seeds are run.
     pub seeds: u64,
@@ -162,9 +162,9 @@ pub struct Story {
     pub every: Duration,
     /// Timeout per request.
     pub timeout: Duration,
-    /// The faults.
+    /// The scheduled faults.
     pub events: Vec<StoryEvent>,
-    /// What has to hold.
+    /// The limits that the runs must meet.
     pub expected: Expectations,
 }
 

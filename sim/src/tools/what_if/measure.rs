@@ -13,15 +13,15 @@ const AFTERMATH: Nanos = 30_000_000_000;
 /// The availability of one kind of request in one zone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ServiceStats {
-    /// How many were sent.
+    /// The number of requests sent.
     pub requests: u64,
-    /// How many of them got no response.
+    /// The number of requests without a response.
     pub failed: u64,
     /// The longest time from a request until this or a later one was answered.
     pub unavailable: Nanos,
-    /// How many answers were out of date.
+    /// The number of stale responses.
     pub stale_answers: u64,
-    /// By how much, at most.
+    /// The greatest staleness of a response.
     pub stale: Nanos,
 }
 
@@ -32,7 +32,7 @@ pub struct Measured {
     pub new_leader: Nanos,
     /// Elections, excluding the first.
     pub elections: u64,
-    /// How often an agent that was not away disappeared from the healthy ones, in the zone that saw it most often.
+    /// How often a reachable agent vanished from the healthy instances, in the worst zone.
     pub false_alarms: u64,
     /// By zone and kind of request.
     pub services: BTreeMap<(usize, Request), ServiceStats>,

@@ -28,13 +28,13 @@ pub enum Request {
     Write,
     /// A default read of any zone's key.
     Read,
-    /// The same with `?consistent`.
+    /// A read with `?consistent`.
     ConsistentRead,
-    /// The same with `?stale`.
+    /// A read with `?stale`.
     StaleRead,
     /// The healthy instances, over HTTP.
     Health,
-    /// The same over DNS.
+    /// The healthy instances, over DNS.
     Dns,
 }
 
@@ -43,7 +43,7 @@ impl Request {
     pub const ALL: [Request; 6] =
         [Request::Write, Request::Read, Request::ConsistentRead, Request::StaleRead, Request::Health, Request::Dns];
 
-    /// What files and tables call it.
+    /// The name in scenario files and tables.
     pub fn name(self) -> String {
         serde_json::to_value(self).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
     }
@@ -52,7 +52,7 @@ impl Request {
 /// The content of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProbeResult {
-    /// The key of this zone has, or has got, the value of its writer's nth request; `None`: it has none.
+    /// A zone, and the number of the write whose value its key holds; `None` if the key is absent.
     Value(usize, Option<usize>),
     /// The instances of these agents are healthy.
     Instances(BTreeSet<HostId>),
@@ -65,18 +65,18 @@ pub struct Sample {
     pub from: Nanos,
     /// When it completed or timed out.
     pub to: Nanos,
-    /// Its response.
+    /// The content of the response, if there was one.
     pub shown: Option<ProbeResult>,
 }
 
 /// All requests of one client.
 #[derive(Debug, Clone)]
 pub struct ZoneClient {
-    /// Its zone's number.
+    /// Index into [`Story::zones`].
     pub zone: usize,
-    /// The kind of its requests.
+    /// The kind of request that the client sends.
     pub request: Request,
-    /// Its requests in their order.
+    /// The client's requests, in order.
     pub samples: Vec<Sample>,
 }
 
@@ -85,7 +85,7 @@ pub fn port_of(agent: HostId) -> u16 {
     FIRST_PORT + u16::from(agent.0)
 }
 
-/// Starts all clients. They ask until `end`.
+/// Starts all clients. They poll until `end`.
 pub fn start(story: &Arc<Story>, nodes: &Nodes, recorder: &HistoryRecorder, end: Nanos) -> Vec<JoinHandle<ZoneClient>> {
     let all = (0..story.zones.len())
         .flat_map(|zone| story.requests.iter().map(move |request| ZoneClient { zone, request: *request, samples: Vec::new() }));

@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 
-/// What a host cost so far.
+/// A host's accumulated cost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// Times a task of it was polled.
+    /// The number of task polls.
     pub polls: u64,
-    /// Bytes it sent, UDP and TCP.
+    /// Bytes sent over UDP and TCP.
     pub sent: u64,
-    /// Bytes it received.
+    /// Bytes received over UDP and TCP.
     pub received: u64,
 }
 
@@ -38,7 +38,7 @@ pub fn switch_on() {
     ON.set(true);
 }
 
-/// What a host cost so far.
+/// The accumulated cost of a host.
 pub fn cost(host_id: HostId) -> Cost {
     COSTS.with_borrow(|costs| costs.get(&host_id).copied().unwrap_or_default())
 }

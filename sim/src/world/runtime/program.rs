@@ -13,7 +13,7 @@ pub struct FakeProgram {
     pub takes: Duration,
     /// Its exit code.
     pub exit: i32,
-    /// What it writes before it ends.
+    /// The output that the process writes before it exits.
     pub output: Vec<u8>,
 }
 

@@ -26,7 +26,7 @@ const GOSSIP_PORTS: [u16; 2] = [8301, 8302];
 /// EMSGSIZE.
 const MESSAGE_TOO_LONG: i32 = 90;
 
-/// What the kernel keeps of a bound socket.
+/// The kernel's state of a bound UDP socket.
 pub struct Mailbox {
     process: u64,
     unread: VecDeque<(Bytes, SocketAddr)>,

@@ -1,4 +1,4 @@
-//! Unix sockets: a scenario listens on a host's, whose processes connect.
+//! Unix sockets: the scenario listens on a host, and that host's processes connect.
 
 use crate::record::HostId;
 use crate::world;

@@ -47,7 +47,7 @@ impl Content {
         self.size = self.size.max(offset + bytes.len() as u64);
     }
 
-    /// Cuts, or grows with zeros, to `size`.
+    /// Truncates or zero-extends to `size`.
     pub fn set_size(&mut self, size: u64) {
         if size < self.size {
             self.pages.split_off(&size.div_ceil(PAGE));
@@ -59,7 +59,7 @@ impl Content {
     }
 }
 
-/// Page, place within it, and how many of `left` bytes fit there.
+/// The page of `offset`, the offset within it, and how many of `left` bytes fit there.
 fn span(offset: u64, left: usize) -> (u64, usize, usize) {
     let from = (offset % PAGE) as usize;
     (offset / PAGE, from, left.min(PAGE as usize - from))

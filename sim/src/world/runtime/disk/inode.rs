@@ -1,4 +1,4 @@
-//! An inode: what a read sees, and what a power loss would leave.
+//! An inode: its visible content, and the durable content that survives a power loss.
 
 use super::content::Content;
 use crate::record::Prng;
@@ -15,7 +15,7 @@ const SECTOR: u64 = 512;
 pub enum FsyncMode {
     /// Synced writes are durable.
     Honest,
-    /// It returns without persisting: a planted fault that an invariant must detect.
+    /// `fsync` returns without persisting: a planted fault that an invariant must detect.
     Lying,
 }
 
@@ -28,7 +28,7 @@ enum FileChange {
 /// A file's content.
 #[derive(Debug, Clone, Default)]
 pub struct Inode {
-    /// What a read sees.
+    /// The content that reads see, including unsynced writes.
     pub visible: Content,
     /// Open handles.
     pub handles: u32,
@@ -65,14 +65,14 @@ impl Inode {
         }
     }
 
-    /// Cuts or grows; growing takes no space until it is written.
+    /// Truncates or extends the file. An extension takes no space until it is written.
     pub fn set_size(&mut self, size: u64) {
         self.visible.set_size(size);
         self.reserved = self.reserved.min(size);
         self.unsynced.push_back(FileChange::Resize(size));
     }
 
-    /// Makes the first `covered` changes durable. Syncs overlap: some of them may be already.
+    /// Makes the first `covered` changes durable. Syncs overlap, so some may be durable already.
     pub fn settle(&mut self, covered: u64) {
         for change in self.take_first(covered) {
             apply(&mut self.durable, change);
@@ -87,7 +87,7 @@ impl Inode {
         })
     }
 
-    /// Forgets to write the first `covered` changes, as a kernel does after a failed sync.
+    /// Drops the first `covered` changes from writeback, as a kernel does after a failed sync.
     pub fn forget_unsynced(&mut self, covered: u64) {
         drop(self.take_first(covered));
     }

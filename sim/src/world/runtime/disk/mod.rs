@@ -79,7 +79,7 @@ fn writable(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut Dis
     }
 }
 
-/// Takes the time of a sync, and then as long as the disk stalls.
+/// Waits for the duration of a sync, and then for as long as the disk stalls.
 async fn syncing(host_id: HostId, time: Duration) {
     KernelWait::after(time).await;
     while world::with(|w| w.host(host_id).disk_state.hardware.is_stalled) {

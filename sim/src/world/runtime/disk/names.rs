@@ -5,7 +5,7 @@ use crate::record::Prng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// What a name stands for.
+/// The target of a directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DirEntry {
     /// A file.
@@ -105,7 +105,7 @@ impl Names {
         Ok(())
     }
 
-    /// Renames a file over whatever file has the new name, which is returned.
+    /// Renames a file. Returns the inode that it replaces, if any.
     pub fn rename(&mut self, from: &str, to: &str) -> io::Result<Option<InodeId>> {
         let inode = self.file(from)?;
         self.need_folder(to)?;
@@ -126,7 +126,7 @@ impl Names {
         self.changes
     }
 
-    /// Makes the first `covered` changes durable, those in `directory`.
+    /// Makes the changes to `directory` among the first `covered` durable.
     pub fn settle(&mut self, directory: &str, covered: u64) {
         let due: Vec<u64> = self.unsynced.range(..covered).filter(|(_, change)| change.touches(directory)).map(|(n, _)| *n).collect();
         for n in due {
@@ -167,7 +167,7 @@ impl Names {
         self.visible.values().filter_map(|named| named.inode()).collect()
     }
 
-    /// Whether any name stands for the file, now or after a power loss.
+    /// Whether any name refers to the file, now or after a power loss.
     pub fn hold(&self, inode: InodeId) -> bool {
         let named = DirEntry::File(inode);
         let later = |change: &NameChange| {

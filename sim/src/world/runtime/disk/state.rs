@@ -11,13 +11,13 @@ use std::time::Duration;
 /// The disk's properties and faults. Rates are in parts per million of the operations.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DiskConfig {
-    /// Bytes it holds.
+    /// The size of the disk in bytes.
     pub capacity: u64,
     /// Time a sync takes.
     pub sync_time: Range<Duration>,
     /// Writes, creations and renames that fail with EIO.
     pub write_errors: u32,
-    /// Syncs that fail with EIO, after which what they covered never becomes durable.
+    /// Syncs that fail with EIO, after which their data never becomes durable.
     pub sync_errors: u32,
     /// Whether every change fails with EROFS.
     pub is_read_only: bool,
@@ -44,7 +44,7 @@ impl Default for DiskConfig {
 /// The contents of a disk, durable and unsynced.
 #[derive(Clone)]
 pub struct DiskState {
-    /// Its current properties and faults.
+    /// The disk's current properties and faults.
     pub hardware: DiskConfig,
     /// Names of files.
     pub(super) names: Names,

@@ -50,7 +50,7 @@ pub enum Segment {
 pub enum Holder {
     /// A process has it open.
     Process,
-    /// It was closed; the kernel still sends what is left.
+    /// The socket is closed, but the kernel still sends the remaining data.
     Kernel,
     /// The host lost power, so its kernel has forgotten it.
     Nobody,
@@ -61,11 +61,11 @@ pub enum Holder {
 pub struct Side {
     /// The host of this side.
     pub host_id: HostId,
-    /// Its local address.
+    /// The local address of this side.
     pub addr: SocketAddr,
-    /// Its owner.
+    /// Whether a process, only the kernel or nobody holds this side.
     pub holder: Holder,
-    /// What arrived and was not read.
+    /// The receive buffer: data that has arrived but is unread.
     pub inbox: VecDeque<Bytes>,
     /// The peer's FIN has arrived.
     pub ended: bool,
@@ -81,13 +81,13 @@ pub struct Side {
     pub outstanding: usize,
     /// Bytes the other side has read while its acknowledgements could not get through.
     pub unacknowledged: usize,
-    /// What could not get through, to be sent again in order.
+    /// Undelivered segments, to be retransmitted in order.
     pub stalled: VecDeque<Segment>,
     /// The present retransmission timeout; `None` when everything gets through.
     pub backoff: Option<Duration>,
     /// Latest arrival of anything sent: a stream stays in order.
     pub latest_arrival: u64,
-    /// What it may have in flight over a link.
+    /// The congestion window, which limits the bytes in flight over a link.
     pub congestion: Congestion,
 }
 

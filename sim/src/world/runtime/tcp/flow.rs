@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Longest retransmission timeout, as Linux's TCP_RTO_MAX.
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
 
-/// Sends `segment` from one side. What does not get through is sent again by [`retransmit`].
+/// Sends `segment` from one side. If it does not get through, [`retransmit`] resends it.
 pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
     let Some(connection) = w.connections.find(id) else { return };
     let (me, peer) = connection.way(from);

@@ -14,9 +14,9 @@ use std::task::{Poll, Waker};
 /// Limit of connections waiting to be accepted. Further SYNs are dropped, so the dialer retransmits them.
 pub const BACKLOG: usize = 1024;
 
-/// What the kernel keeps of a listening socket.
+/// The kernel's state of a listening socket.
 pub struct Listening {
-    /// The process it belongs to.
+    /// The number of the owning process.
     process: u64,
     /// Established, but not yet accepted.
     pub backlog: VecDeque<ConnectionId>,

@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const MAX_SEGMENT_BYTES: usize = 64 * 1024;
-/// The same over a link, where connections take turns.
+/// The segment size on a bandwidth-limited link, which connections share.
 const LINK_SEGMENT: usize = 8 * 1024;
 
 /// A connected stream. Dropping it closes the side.
@@ -32,7 +32,7 @@ pub struct Stream {
 
 const AGENTS_PORT: u16 = 8300;
 
-/// The type of a record of TLS and the first byte of its version (RFC 8446, section 5.1).
+/// Whether `bytes` start with a TLS record type and major version (RFC 8446, section 5.1).
 fn begins_record(bytes: &[u8]) -> bool {
     matches!(bytes, [0x14..=0x17] | [0x14..=0x17, 3, ..])
 }
@@ -144,7 +144,7 @@ impl AsyncWrite for Stream {
         })
     }
 
-    /// A write is on its way at once, as with a socket.
+    /// A no-op: writes are sent at once, as with a socket.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
