@@ -44,7 +44,7 @@ fn main() {
     for _ in 0..TURNS {
         contenders.iter_mut().for_each(Contender::take_turn);
     }
-    println!("| what | per second: median (slowest and fastest tenth of turns) | processor time each |\n|---|---|---|");
+    println!("| what | per second: median (p10 to p90) | CPU time each |\n|---|---|---|");
     for contender in contenders {
         let ([slow, median, fast], [_, micros, _]) = (contender.spread(0), contender.spread(1));
         let time = if contender.servers.is_empty() { String::new() } else { format!("{micros:.0} µs") };

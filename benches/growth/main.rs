@@ -27,7 +27,7 @@ fn main() {
         let cells = columns.map(|of| found.each_ref().map(|growth| format!("{:.0}", of(growth))).join(" / "));
         println!("| {} | {} | {} |", dimension.name, dimension.base, cells.join(" | "));
     }
-    println!("\n| somebody else | bystander's longest wait | processor time | one answer | rows visited | bytes encoded |");
+    println!("\n| concurrent request | that client's maximum latency | CPU time | one answer | rows visited | bytes encoded |");
     println!("|---|---|---|---|---|---|");
     show("deletes 100,000 keys", bystander::delete_prefix(100_000, Duration::from_secs(3)));
     show("deletes 1,000,000 keys", bystander::delete_prefix(1_000_000, Duration::from_secs(10)));

@@ -1,4 +1,4 @@
-# The agent reads every .hcl and .json file of this folder, in the order of their names.
+# The agent reads every .hcl and .json file of this directory, in the order of their names.
 # `muster validate /etc/muster.d` checks them.
 
 data_dir = "/var/lib/muster"

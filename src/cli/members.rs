@@ -17,7 +17,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     switch("detailed", "Show all tags."),
     value("filter", "expression", "List only members that match this filter, such as 'Tags.role == consul'."),
     FORMAT,
-    value("segment", "name", "List only members of this network segment.").or("all"),
+    value("segment", "name", "Accepted for compatibility with Consul; segments are not supported."),
     value("status", "regex", "List only members whose status matches, such as alive or 'failed|left'."),
     value("tag", "key=regex", "List only members with a matching tag. May be repeated."),
     switch("wan", "List the WAN pool: the servers of all datacenters."),

@@ -46,7 +46,7 @@ impl<R: Runtime> Raft<R> {
             Ok(Ok(_)) => Err(TransferError::TimedOut { target }),
             Ok(Err(_)) => Err(TransferError::Stopped("it stopped while handing over".to_owned())),
             Err(Elapsed) => {
-                tracing::warn!(term = before.term, %target, "leadership transfer timed out; abandoning it");
+                tracing::warn!(term = before.term, %target, "leadership transfer timed out; stepping down");
                 self.step_down(before, target).await.map_err(|e| stopped(&e))?;
                 Err(TransferError::TimedOut { target })
             }

@@ -28,7 +28,7 @@ fn print_of(report: &Report) -> (String, u64) {
 /// Prints the trace hashes of seeds, a line each.
 pub fn footprints(args: &Args) -> Result<Exit, Failure> {
     let scenarios = scenarios_of(args)?;
-    for seed in args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS).take_while(|_| terminal::goes_on()) {
+    for seed in args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS).take_while(|_| terminal::should_continue()) {
         let (hash, events) = print_of(&in_turn(&scenarios, seed).simulate(seed));
         terminal::print(format!("{seed} {hash} {events}"));
     }

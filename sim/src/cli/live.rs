@@ -19,10 +19,10 @@ use std::time::Duration;
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (seed, mut check) = (terminal::fresh_seed(), HistoryChecker::new(args)?);
     let api = if args.has("etcd") { Api::Etcd } else { Api::Consul };
-    let harms: Vec<LiveFault> = args.list("nemesis")?;
-    let target = if args.has("start") { own(args, api, &harms, seed)? } else { running(args, api, &harms)? };
-    let settings = settings(args, api, harms, &target, seed)?;
-    if settings.harms.contains(&LiveFault::Partition) {
+    let faults: Vec<LiveFault> = args.list("nemesis")?;
+    let target = if args.has("start") { own(args, api, &faults, seed)? } else { running(args, api, &faults)? };
+    let settings = settings(args, api, faults, &target, seed)?;
+    if settings.faults.contains(&LiveFault::Partition) {
         live::enter_own_network().map_err(Failure::File)?;
     }
     // Fail early on an unwritable file, but keep an old history until there is a new one.
@@ -67,11 +67,11 @@ fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> R
     }
 }
 
-fn own(args: &Args, api: Api, harms: &[LiveFault], seed: u64) -> Result<Target, String> {
+fn own(args: &Args, api: Api, faults: &[LiveFault], seed: u64) -> Result<Target, String> {
     if let Some(flag) = ["http", "pid"].into_iter().find(|flag| args.has(flag)) {
         return Err(format!("--{flag} names a running cluster, --start creates a new one; give one of them"));
     }
-    let are_apart = harms.contains(&LiveFault::Partition);
+    let are_apart = faults.contains(&LiveFault::Partition);
     let count = count(args, "start", 3, if are_apart { 2..=9 } else { 1..=9 })? as u8;
     let planted = planted_of(args)?.map(|planted| planted.name);
     let program = match (args.text("binary"), api) {
@@ -82,21 +82,21 @@ fn own(args: &Args, api: Api, harms: &[LiveFault], seed: u64) -> Result<Target, 
     Ok(Target::Own(Launch { count, program, planted, are_apart, seed }))
 }
 
-fn running(args: &Args, api: Api, harms: &[LiveFault]) -> Result<Target, Failure> {
+fn running(args: &Args, api: Api, faults: &[LiveFault]) -> Result<Target, Failure> {
     let port = if api == Api::Etcd { 2379 } else { 8500 };
     let endpoints: Vec<Endpoint> = args.items("http").map(|text| Endpoint::parse(text, port)).collect::<Result<_, _>>()?;
     let refusal = match ["binary", "plant"].into_iter().find(|flag| args.has(flag)) {
         _ if endpoints.is_empty() => "which cluster? Name its agents with --http, or let --start 3 make one".to_owned(),
         Some(flag) => format!("--{flag} needs --start"),
-        None if harms.contains(&LiveFault::Partition) => {
+        None if faults.contains(&LiveFault::Partition) => {
             "--nemesis partition is refused with --http: it would change the network of a cluster that this command did not start. \
              Give --start 3 instead"
                 .to_owned()
         }
-        None if !harms.is_empty() && !args.has("pid") => {
+        None if !faults.is_empty() && !args.has("pid") => {
             "--nemesis touches only processes that this command started or was given; name them with --pid, or give --start 3".to_owned()
         }
-        None if harms.is_empty() && args.has("pid") => "--pid needs --nemesis kill or pause".to_owned(),
+        None if faults.is_empty() && args.has("pid") => "--pid needs --nemesis kill or pause".to_owned(),
         None => {
             return Ok(Target::Running(
                 endpoints,
@@ -107,7 +107,7 @@ fn running(args: &Args, api: Api, harms: &[LiveFault]) -> Result<Target, Failure
     Err(refusal.into())
 }
 
-fn settings(args: &Args, api: Api, harms: Vec<LiveFault>, target: &Target, seed: u64) -> Result<Settings, String> {
+fn settings(args: &Args, api: Api, faults: Vec<LiveFault>, target: &Target, seed: u64) -> Result<Settings, String> {
     let workload = args.value("workload")?.unwrap_or(Workload::Keys);
     if api == Api::Etcd && workload != Workload::Keys {
         return Err(format!("--workload {} needs Consul's API; with --etcd it must be keys", workload.word()));
@@ -138,7 +138,7 @@ fn settings(args: &Args, api: Api, harms: Vec<LiveFault>, target: &Target, seed:
         keys: count(args, "keys", 4, 1..=100)?,
         rate: count(args, "rate", 500, 1..=100_000)?,
         duration: time("for", 60)?,
-        harms,
+        faults,
         seed,
     })
 }

@@ -54,14 +54,14 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
                 trial.caught.push(seed);
             }
             terminal::progress(&[format!("{}: {} runs", planted.name, trial.simulated)]);
-            terminal::goes_on() && (trial.caught.is_empty() || seeds.is_some())
+            terminal::should_continue() && (trial.caught.is_empty() || seeds.is_some())
         };
         let given = seeds.clone().filter(|_| planted.seeds > 0 || one.is_some());
         parallel::each(given.unwrap_or(0..planted.seeds), jobs_for_seeds, |seed| scenario.simulate(seed), note);
         trial
     };
     parallel::each(0..faults.len() as u64, jobs_for_faults, try_fault, |number, FaultTrial { caught, simulated, by }| {
-        if !terminal::goes_on() {
+        if !terminal::should_continue() {
             return false;
         }
         let (planted, enough) = (&faults[number as usize], simulated == 0 || !caught.is_empty());
@@ -78,7 +78,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         });
         true
     });
-    if !terminal::goes_on() {
+    if !terminal::should_continue() {
         terminal::progress(&[]);
         return Ok(Exit::of(are_all_caught));
     }

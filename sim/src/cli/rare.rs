@@ -5,7 +5,7 @@ use super::choice::{in_turn, jobs_of, json_of, out_of};
 use super::run::keep_if_failed;
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
-use crate::plan::rare::{PLACES, RUNS, TURNS};
+use crate::plan::rare::{BUGGIFY_POINTS, PLACES, RUNS};
 use crate::scenarios::Scenario;
 use crate::tools::parallel;
 use serde_json::json;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// Runs the fixed seeds until each path was reached, and prints by which seed.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let scenarios = RUNS.0.iter().copied().map(Scenario::find).collect::<Result<Vec<_>, _>>()?;
-    let (places, json) = ([TURNS, PLACES].concat(), json_of(args)?);
+    let (places, json) = ([BUGGIFY_POINTS, PLACES].concat(), json_of(args)?);
     let (mut first, mut has_passed) = (BTreeMap::new(), true);
     let note = |seed, mut report: Report| {
         report.footprint.reached.keys().for_each(|place| _ = first.entry(*place).or_insert((report.plan.scenario, seed)));

@@ -42,7 +42,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         }
         let of_time = limit.map_or(0.0, |limit| passed().div_duration_f64(limit));
         terminal::progress(&tally.progress(of_time.max(tally.done as f64 / (seeds.end - seeds.start) as f64), passed()));
-        terminal::goes_on() && of_time < 1.0
+        terminal::should_continue() && of_time < 1.0
     };
     parallel::each(seeds.clone(), jobs, |seed| in_turn(&scenarios, seed).simulate(seed), report);
     let name = args.text("scenario").unwrap_or(scenarios[0].name);
@@ -52,7 +52,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         _ => terminal::print(tally.summary(name)),
     }
     if seeds.start + tally.done < seeds.end {
-        let why = if terminal::goes_on() { "time limit reached" } else { "interrupted" };
+        let why = if terminal::should_continue() { "time limit reached" } else { "interrupted" };
         remark(format, &format!("{why}: ran --seeds {}..{}", seeds.start, seeds.start + tally.done));
     }
     Ok(Exit::of(tally.wrong.is_empty()))

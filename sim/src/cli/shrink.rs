@@ -30,14 +30,14 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         return Ok(Exit::Success);
     };
     let failing = |report: Report| Some(Failing { at: Duration::from_nanos(report.breaks(id)?.at), plan: report.plan });
-    let goes_on = |plan: &Plan| {
+    let should_continue = |plan: &Plan| {
         terminal::progress(&[format!("{id}, {} s: {}", passed().as_secs(), plan.size())]);
-        terminal::goes_on() && passed() < limit
+        terminal::should_continue() && passed() < limit
     };
     let (best, fails) =
         (failing(first.clone()).expect("it is what this run breaks"), |plan| failing(simulate(plan, ViewOptions::default())));
-    let small = Shrinker { best, fails: &fails, goes_on: &goes_on, jobs, idle_rounds: 0 }.shrink().plan;
-    let is_finished = goes_on(&small);
+    let small = Shrinker { best, fails: &fails, should_continue: &should_continue, jobs, idle_rounds: 0 }.shrink().plan;
+    let is_finished = should_continue(&small);
     let mut report = simulate(Plan { breaks: Some(id.to_owned()), ..small }, ViewOptions { requests: true, ..ViewOptions::default() });
     let name = file.and_then(|file| Some(file.file_stem()?.to_string_lossy().into_owned())).unwrap_or_else(|| first.name());
     let path = out_of(args).join(format!("{name}-shrunk.plan"));

@@ -1,7 +1,7 @@
 //! Totals over runs, as text and as JUnit XML.
 
 use crate::harness::Report;
-use crate::plan::rare::{PLACES, TURNS};
+use crate::plan::rare::{BUGGIFY_POINTS, PLACES};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -53,7 +53,8 @@ impl Tally {
             text += &format!("\nfaults: {}", most_first(&self.faults));
         }
         if !self.reached.is_empty() {
-            text += &format!("\nrare paths, {} of {}: {}", self.reached.len(), TURNS.len() + PLACES.len(), most_first(&self.reached));
+            text +=
+                &format!("\nrare paths, {} of {}: {}", self.reached.len(), BUGGIFY_POINTS.len() + PLACES.len(), most_first(&self.reached));
         }
         if wrong.is_empty() { text } else { format!("{text}\nfailed seeds: {wrong:?}") }
     }

@@ -21,7 +21,7 @@ pub fn catch_interrupt() {
 }
 
 /// False after Ctrl-C, or once the output is closed.
-pub fn goes_on() -> bool {
+pub fn should_continue() -> bool {
     !ENDED.load(Ordering::Relaxed)
 }
 

@@ -4,7 +4,7 @@ use super::check::{page_path, write_page};
 use super::choice::{jobs_of, json_of};
 use super::{Args, Exit, Failure, terminal};
 use crate::tools::parallel;
-use crate::tools::what_if::{self, SHIPPED, Story, StoryStats};
+use crate::tools::what_if::{self, SHIPPED, WhatIf, WhatIfStats};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         terminal::print(text.trim_end());
         return Ok(Exit::Success);
     }
-    let story = Story::parse(&text, Path::new(word).parent().unwrap_or(Path::new("")));
+    let story = WhatIf::parse(&text, Path::new(word).parent().unwrap_or(Path::new("")));
     let story = Arc::new(story.map_err(|rule| Failure::File(format!("{word}: {rule}")))?);
     let (json, seeds) = (json_of(args)?, args.seeds("seeds")?.unwrap_or(0..story.seeds));
-    let (mut figures, mut page) = (StoryStats::new(&story), None);
+    let (mut figures, mut page) = (WhatIfStats::new(&story), None);
     let html = page_path(args)?;
     terminal::catch_interrupt();
     let simulate = |seed| what_if::simulate(&story, seed, html.is_some() && seed == seeds.start);
@@ -31,7 +31,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         page = page.take().or(drawn);
         figures.add(seed, measured);
         terminal::progress(&[format!("{} of {} seeds", seed + 1 - seeds.start, seeds.end - seeds.start)]);
-        terminal::goes_on()
+        terminal::should_continue()
     });
     terminal::print(if json { figures.json().to_string() } else { figures.table() });
     if let Some((path, page)) = html.zip(page) {

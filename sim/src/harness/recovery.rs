@@ -3,7 +3,7 @@
 use crate::harness::{Agent, Cluster};
 use crate::plan::Plan;
 use crate::record::HostId;
-use crate::record::observation::{Liveness, Recovery, Trial};
+use crate::record::observation::{Liveness, LivenessProbe, Recovery};
 use crate::world::now;
 use crate::world::runtime::KernelWait;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ async fn until(condition: impl Fn() -> bool) -> Option<u64> {
 /// Waits for the cluster to converge. `prove` sends requests to show that it is available.
 pub async fn settle<A: Inspected, F>(cluster: &Cluster<A>, plan: &Plan, prove: impl FnOnce() -> F) -> Recovery
 where
-    F: Future<Output = Vec<Trial>>,
+    F: Future<Output = Vec<LivenessProbe>>,
 {
     let from = now();
     let one_leader = until(|| has_one_leader(cluster, plan)).await;

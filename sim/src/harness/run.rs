@@ -232,10 +232,24 @@ mod tests {
         assert_eq!(Arc::strong_count(&held), 1);
     }
 
-    /// Uses the world in its destructor, as a temporary file does.
-    struct Farewell;
+    #[test]
+    fn a_logged_error_violates_m2_and_a_warning_does_not() {
+        let simulated = simulate(1, None, || async move {
+            let nodes = Nodes::default();
+            nodes.add_idle(HostId(1));
+            let violations = || world::with(|w| w.failures.iter().map(|violation| violation.id).collect::<Vec<_>>());
+            nodes.spawn(HostId(1), async { tracing::warn!(target: "muster", "expected") }).await.unwrap();
+            let after_warning = violations();
+            nodes.spawn(HostId(1), async { tracing::error!(target: "muster", "unexpected") }).await.unwrap();
+            (after_warning, violations())
+        });
+        assert_eq!(simulated.value.unwrap(), (vec![], vec!["M2-no-errors"]));
+    }
 
-    impl Drop for Farewell {
+    /// Uses the world in its destructor, as a temporary file does.
+    struct UsesWorldOnDrop;
+
+    impl Drop for UsesWorldOnDrop {
         fn drop(&mut self) {
             tracing::debug!(target: "muster", "gone");
             world::with(|w| w.now());
@@ -246,7 +260,7 @@ mod tests {
     fn what_lies_in_a_nodes_memory_goes_while_there_is_a_world() {
         for text in [None, Some(Box::new(std::io::sink()) as Box<dyn std::io::Write + Send>)] {
             let simulated = simulate(1, text, || async move {
-                let kept = Farewell;
+                let kept = UsesWorldOnDrop;
                 Nodes::default().add(HostId(1), move || {
                     let _kept = &kept;
                     std::future::pending()

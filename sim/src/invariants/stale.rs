@@ -29,7 +29,7 @@ pub(super) fn violations(history: &History, record: &Record, reference: &Referen
     for read in &reads {
         found.extend(unreal(read, reference));
         if read.operation.invoked >= record.settled_from() {
-            found.extend(older_than_told(read, reference));
+            found.extend(staler_than_reported(read, reference));
         }
     }
     let servers: BTreeSet<String> = record.servers().iter().map(ToString::to_string).collect();
@@ -59,7 +59,7 @@ fn unreal(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
 }
 
 /// The result must include every change committed before the last contact that the header reports.
-fn older_than_told(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
+fn staler_than_reported(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
     let age = read.headers.last_contact_ms?.saturating_mul(1_000_000).saturating_add(SLACK);
     // The age refers to some moment during the request. Its start is the conservative choice.
     let reported = read.operation.invoked.checked_sub(age)?;

@@ -98,7 +98,7 @@ pub struct Settings {
     /// The duration of the workload.
     pub duration: Duration,
     /// The faults that the nemesis injects in turn.
-    pub harms: Vec<LiveFault>,
+    pub faults: Vec<LiveFault>,
     /// Seeds the operations and the choice of victims, but not the timing.
     pub seed: u64,
 }

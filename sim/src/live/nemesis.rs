@@ -83,7 +83,7 @@ impl Victims {
 /// Injects the faults in turn until the run is over. A fault that cannot be injected ends the run.
 pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) {
     let mut rng = Prng::new(run.settings.seed, "nemesis", 0);
-    for (turn, harm) in run.settings.harms.iter().cycle().enumerate() {
+    for (turn, harm) in run.settings.faults.iter().cycle().enumerate() {
         if !run.pause(rng.millis(CALM_MS)).await {
             return;
         }

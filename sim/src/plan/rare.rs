@@ -4,7 +4,7 @@ use crate::record::Prng;
 use std::ops::Range;
 
 /// Buggify points, most of which lower a limit: the name, and the path that it makes likely.
-pub const TURNS: &[(&str, &str)] = &[
+pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
     ("append-bytes", "a follower gets the log in several appends"),
     ("apply-batch", "committed entries are applied in several batches"),
     ("call-buffer", "RPCs wait for buffer space"),
@@ -45,11 +45,11 @@ pub const RUNS: (&[&str], Range<u64>) = (&["catalog", "changes", "locks", "chaos
 
 /// The buggify points of a seed: each is enabled in one run of four.
 pub fn generate(seed: u64) -> Vec<&'static str> {
-    TURNS.iter().map(|(name, _)| *name).filter(|name| Prng::new(seed, name, 0).chance(250_000)).collect()
+    BUGGIFY_POINTS.iter().map(|(name, _)| *name).filter(|name| Prng::new(seed, name, 0).chance(250_000)).collect()
 }
 
 /// The buggify point called `name`.
 pub fn find(name: &str) -> Result<&'static str, String> {
-    let names: Vec<&str> = TURNS.iter().map(|(name, _)| *name).collect();
+    let names: Vec<&str> = BUGGIFY_POINTS.iter().map(|(name, _)| *name).collect();
     names.iter().copied().find(|known| *known == name).ok_or_else(|| format!("{name:?} must be a rare turn: {}", names.join(", ")))
 }

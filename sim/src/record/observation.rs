@@ -252,7 +252,7 @@ pub struct Recovery {
     /// When all servers had the same applied index and state digest.
     pub equal_states: Option<Nanos>,
     /// Trial writes and reads made at the end.
-    pub trials: Vec<Trial>,
+    pub trials: Vec<LivenessProbe>,
     /// Agents whose process ran at the end.
     pub running: BTreeSet<HostId>,
     /// Each running agent's view of everyone at the end.
@@ -261,7 +261,7 @@ pub struct Recovery {
 
 /// A request that probes liveness after the faults.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trial {
+pub struct LivenessProbe {
     /// The request in a few words.
     pub what: String,
     /// When it was first sent.

@@ -7,7 +7,7 @@ use crate::harness::workload::{self, HistoryRecorder};
 use crate::harness::{Cluster, Findings, Nodes, RealAgent};
 use crate::invariants::{self, CheckResult};
 use crate::plan::{FaultKind, FaultProfile, Plan};
-use crate::record::observation::Trial;
+use crate::record::observation::LivenessProbe;
 use crate::record::{Prng, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world;
@@ -91,7 +91,7 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
 }
 
 /// Runs the liveness trials on a user's host.
-async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<Trial> {
+async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<LivenessProbe> {
     let (agents, recorder) = (plan.agents(), recorder.clone());
     let trying = nodes.spawn(plan.users[0], async move { workload::trials(&agents, &recorder).await });
     trying.await.expect("users' hosts have no faults")

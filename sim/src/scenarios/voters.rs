@@ -144,14 +144,14 @@ impl VoterTest {
     async fn survives(&mut self, dies: HostId) -> bool {
         let died = now();
         self.cluster.nodes.crash(dies, Crash::Power);
-        let goes_on = self.writes_go_on(died + FAILOVER.as_nanos() as u64).await;
-        if !goes_on {
+        let should_continue = self.writes_go_on(died + FAILOVER.as_nanos() as u64).await;
+        if !should_continue {
             let living: Vec<String> = self.cluster.agents().into_keys().map(|host| host.to_string()).collect();
             let message = format!("no write for {} s after {dies} died, although {} live", FAILOVER.as_secs(), living.join(" and "));
             self.violations.push(Violation { id: "R13-one-may-die", message, at: died });
         }
         self.cluster.nodes.restart(dies);
-        goes_on
+        should_continue
     }
 
     async fn writes_go_on(&mut self, until: u64) -> bool {

@@ -32,17 +32,17 @@ pub struct RegressionResult {
     /// The run without the planted fault.
     pub repaired: Report,
     /// Whether a run with the planted fault failed as the plan says; `None` if it plants nothing.
-    pub bites: Option<bool>,
+    pub still_fails: Option<bool>,
 }
 
 /// Runs a plan with its planted fault until it fails, and then without it under the same seed.
-pub fn check(plan: &Plan, goes_on: impl Fn() -> bool) -> RegressionResult {
-    let goes_wrong = |seed: &u64| {
+pub fn check(plan: &Plan, should_continue: impl Fn() -> bool) -> RegressionResult {
+    let fails = |seed: &u64| {
         let report = simulate(Plan { seed: *seed, ..plan.clone() }, ViewOptions::default());
         plan.breaks.as_ref().map_or(!report.has_passed(), |id| report.breaks(id).is_some())
     };
     let seeds = (0..=OTHER_SEEDS).map(|n| plan.seed.wrapping_add(n * SEED_STEP));
-    let seed = plan.planted.map(|_| seeds.take_while(|_| goes_on()).find(goes_wrong));
+    let seed = plan.planted.map(|_| seeds.take_while(|_| should_continue()).find(fails));
     let repaired = Plan { seed: seed.flatten().unwrap_or(plan.seed), planted: None, breaks: None, ..plan.clone() };
-    RegressionResult { repaired: simulate(repaired, ViewOptions::default()), bites: seed.map(|seed| seed.is_some()) }
+    RegressionResult { repaired: simulate(repaired, ViewOptions::default()), still_fails: seed.map(|seed| seed.is_some()) }
 }

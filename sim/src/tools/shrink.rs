@@ -35,7 +35,7 @@ pub struct Shrinker<'a> {
     /// Runs a plan; `None` unless it violates the invariant.
     pub fails: &'a (dyn Fn(Plan) -> Option<Failing> + Sync),
     /// Receives the smallest plan before each attempt; `false` ends the search.
-    pub goes_on: &'a dyn Fn(&Plan) -> bool,
+    pub should_continue: &'a dyn Fn(&Plan) -> bool,
     /// Plans that are tried at once. The result does not depend on it.
     pub jobs: usize,
     /// Consecutive rounds without progress.
@@ -43,10 +43,10 @@ pub struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    /// Shrinks until there is no more progress, or `goes_on` returns false.
+    /// Shrinks until there is no more progress, or `should_continue` returns false.
     pub fn shrink(mut self) -> Failing {
         let timeout = |plan: &Plan| if plan.steps().count() > READABLE { IDLE_ROUNDS_IF_LONG } else { IDLE_ROUNDS };
-        while self.idle_rounds < timeout(&self.best.plan) && (self.goes_on)(&self.best.plan) {
+        while self.idle_rounds < timeout(&self.best.plan) && (self.should_continue)(&self.best.plan) {
             let before = self.best.plan.clone();
             self.round();
             self.idle_rounds = if self.best.plan == before { self.idle_rounds + 1 } else { 0 };
@@ -130,11 +130,11 @@ impl Shrinker<'_> {
             is_sound.then(|| (number, Plan { seed: plan.seed.wrapping_add(self.idle_rounds), ..plan }))
         };
         let plans: Vec<(usize, Plan)> =
-            changes.into_iter().enumerate().take_while(|_| (self.goes_on)(&self.best.plan)).filter_map(changed).collect();
+            changes.into_iter().enumerate().take_while(|_| (self.should_continue)(&self.best.plan)).filter_map(changed).collect();
         let (fails, mut found) = (self.fails, None);
         let keep = |place: u64, failing: Option<Failing>| {
             found = failing.map(|failing| (plans[place as usize].0, failing));
-            found.is_none() && (self.goes_on)(&self.best.plan)
+            found.is_none() && (self.should_continue)(&self.best.plan)
         };
         parallel::each(0..plans.len() as u64, self.jobs, |place| fails(plans[place as usize].1.clone()), keep);
         let (number, best) = found?;
@@ -223,14 +223,14 @@ mod tests {
         Some(Failing { plan, at })
     }
 
-    fn shrunk(seed: u64, jobs: usize, goes_on: &dyn Fn(&Plan) -> bool) -> Plan {
+    fn shrunk(seed: u64, jobs: usize, should_continue: &dyn Fn(&Plan) -> bool) -> Plan {
         let plan = Plan::generate(
             "chaos",
             seed,
             Some(&crate::scenarios::chaos::PROFILE),
             &ScenarioOverrides::only(&[FaultKind::Freeze, FaultKind::Partition]),
         );
-        Shrinker { best: fails(plan).unwrap(), fails: &fails, goes_on, jobs, idle_rounds: 0 }.shrink().plan
+        Shrinker { best: fails(plan).unwrap(), fails: &fails, should_continue, jobs, idle_rounds: 0 }.shrink().plan
     }
 
     #[test]

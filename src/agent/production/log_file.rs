@@ -17,7 +17,7 @@ const DIGITS: usize = 19;
 
 pub(super) struct RotatingFile {
     settings: LogFileSettings,
-    folder: PathBuf,
+    dir: PathBuf,
     stem: String,
     extension: String,
     current: Option<OpenLogFile>,
@@ -38,7 +38,7 @@ impl RotatingFile {
         let text = |part: &OsStr| part.to_string_lossy().into_owned();
         let path = &settings.path;
         RotatingFile {
-            folder: path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_owned(),
+            dir: path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_owned(),
             stem: path.file_stem().map_or_else(|| "consul".to_owned(), text),
             extension: path.extension().map_or_else(|| "log".to_owned(), text),
             current: None,
@@ -63,16 +63,16 @@ impl RotatingFile {
     }
 
     fn open_next(&self, now: Timestamp) -> io::Result<OpenLogFile> {
-        fs::create_dir_all(&self.folder)?;
+        fs::create_dir_all(&self.dir)?;
         let earlier = self.earlier_times();
         // Names must increase even if the clock goes back, or the newest file would be deleted first.
         let time = earlier.last().map_or(0, |last| last.saturating_add(1)).max(now.as_unix_nanos());
         let name = self.name_at(time);
-        let file = File::options().append(true).create(true).mode(0o640).open(self.folder.join(&name))?;
+        let file = File::options().append(true).create(true).mode(0o640).open(self.dir.join(&name))?;
         // A failed symlink or cleanup must not lose log lines.
         let _ = self.link_to(&name);
         for time in earlier.iter().rev().skip(self.settings.kept_files.unwrap_or(usize::MAX)) {
-            let _ = fs::remove_file(self.folder.join(self.name_at(*time)));
+            let _ = fs::remove_file(self.dir.join(self.name_at(*time)));
         }
         Ok(OpenLogFile { file, made: now, bytes: 0 })
     }
@@ -89,7 +89,7 @@ impl RotatingFile {
 
     /// The timestamps of the existing log files, oldest first.
     fn earlier_times(&self) -> Vec<u64> {
-        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let mut times: Vec<u64> = entries.filter_map(|entry| self.time_of(&entry.file_name())).collect();
         times.sort_unstable();
         times
@@ -114,15 +114,15 @@ mod tests {
     use std::path::{Path, PathBuf};
     use std::time::Duration;
 
-    fn folder(test: &str) -> PathBuf {
-        let folder = std::env::temp_dir().join(format!("muster-log-{test}-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        folder
+    fn dir(test: &str) -> PathBuf {
+        let dir = std::env::temp_dir().join(format!("muster-log-{test}-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        dir
     }
 
-    fn log(folder: &Path, kept_files: Option<usize>, lines: &[(u64, &str)]) {
+    fn log(dir: &Path, kept_files: Option<usize>, lines: &[(u64, &str)]) {
         let settings =
-            LogFileSettings { path: folder.join("m.log"), rotate_bytes: Some(4), rotate_after: Duration::from_secs(60), kept_files };
+            LogFileSettings { path: dir.join("m.log"), rotate_bytes: Some(4), rotate_after: Duration::from_secs(60), kept_files };
         let mut file = RotatingFile::new(settings);
         for (second, line) in lines {
             file.write(line.as_bytes(), Timestamp::from_unix_nanos(second * 1_000_000_000)).unwrap();
@@ -130,29 +130,29 @@ mod tests {
     }
 
     /// The files' contents in name order. Removes the directory.
-    fn contents(folder: &Path) -> Vec<String> {
-        let mut paths: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    fn contents(dir: &Path) -> Vec<String> {
+        let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
         paths.sort();
         let texts = paths.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(dir).unwrap();
         texts
     }
 
     #[test]
     fn a_file_that_is_full_or_old_is_followed_by_the_next_and_the_name_leads_to_the_newest() {
-        let folder = folder("rotation");
-        log(&folder, None, &[(100, "aaa"), (101, "bbb"), (102, "c"), (161, "d"), (162, "e")]);
-        assert_eq!(contents(&folder), ["aaabbb", "cd", "e", "e"]);
+        let dir = dir("rotation");
+        log(&dir, None, &[(100, "aaa"), (101, "bbb"), (102, "c"), (161, "d"), (162, "e")]);
+        assert_eq!(contents(&dir), ["aaabbb", "cd", "e", "e"]);
     }
 
     #[test]
     fn only_the_oldest_of_its_own_files_are_removed_also_after_the_clock_was_set_back() {
-        let folder = folder("pruning");
+        let dir = dir("pruning");
         for name in ["m-1.log", "m-0000000000000000001.log.gz", "m.log"] {
-            fs::write(folder.join(name), name).unwrap();
+            fs::write(dir.join(name), name).unwrap();
         }
-        log(&folder, Some(1), &[(100, "first"), (101, "second")]);
-        log(&folder, Some(1), &[(50, "third"), (51, "fourth")]);
-        assert_eq!(contents(&folder), ["m-0000000000000000001.log.gz", "third", "fourth", "m-1.log", "m.log"]);
+        log(&dir, Some(1), &[(100, "first"), (101, "second")]);
+        log(&dir, Some(1), &[(50, "third"), (51, "fourth")]);
+        assert_eq!(contents(&dir), ["m-0000000000000000001.log.gz", "third", "fourth", "m-1.log", "m.log"]);
     }
 }

@@ -9,7 +9,8 @@
 //!   acknowledged, and is wiped before the next write.
 //!
 //! So the recovered log is a prefix of what was written, and includes everything that was synced, also truncations. The
-//! one undetectable case is corruption of the very last synced batch, which looks like a torn tail.
+//! one undetectable case is corruption of the very last synced batch with nothing written since, which looks like a
+//! torn tail.
 //!
 //! Files can also be truncated or missing. Each records its original length, and notes that the log continues in the
 //! next one before anything there counts (`format.rs`). So a short file is corruption, and so is a missing or

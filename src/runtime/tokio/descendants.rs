@@ -3,9 +3,12 @@
 use rustix::process::Pid;
 use std::collections::BTreeMap;
 
+/// A child of a process, or a child of such a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Descendant {
+    /// The process ID.
     pub id: Pid,
+    /// The ID of its process group.
     pub group: Pid,
 }
 

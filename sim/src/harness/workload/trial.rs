@@ -5,7 +5,7 @@ use super::connection::Connection;
 use super::recording::HistoryRecorder;
 use crate::checker::{Action, Mode};
 use crate::record::HostId;
-use crate::record::observation::Trial;
+use crate::record::observation::LivenessProbe;
 use crate::world::now;
 use crate::world::runtime::Sim;
 use muster::runtime::sleep;
@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const CLIENT: u32 = 0;
 
 /// Runs the trials against `agents` in turn, and records them in the history. Must be called on a user's host.
-pub async fn trials(agents: &[HostId], recorder: &HistoryRecorder) -> Vec<Trial> {
+pub async fn trials(agents: &[HostId], recorder: &HistoryRecorder) -> Vec<LivenessProbe> {
     let mut trials = Vec::new();
     for number in 0..EACH * 2 {
         let key: Arc<str> = format!("trial/{}", number / 2).into();
@@ -32,7 +32,7 @@ pub async fn trials(agents: &[HostId], recorder: &HistoryRecorder) -> Vec<Trial>
     trials
 }
 
-async fn one(mut kv_client: KvClient, key: &Arc<str>, number: usize) -> Trial {
+async fn one(mut kv_client: KvClient, key: &Arc<str>, number: usize) -> LivenessProbe {
     let writes = number.is_multiple_of(2);
     let what = if writes { "put" } else { "get?consistent" };
     let what = format!("{what} {key} at {}", kv_client.connection.to());
@@ -49,12 +49,12 @@ async fn one(mut kv_client: KvClient, key: &Arc<str>, number: usize) -> Trial {
             RequestResult::Failed => false,
         };
         if succeeded {
-            return Trial { what, invoked, succeeded: Some(now()) };
+            return LivenessProbe { what, invoked, succeeded: Some(now()) };
         }
         sleep::<Sim>(PAUSE).await;
         if now() >= given_up {
             break;
         }
     }
-    Trial { what, invoked, succeeded: None }
+    LivenessProbe { what, invoked, succeeded: None }
 }

@@ -25,7 +25,7 @@ pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violat
         found.extend(early(life, written, &own));
         found.extend(late(seen, life, written, &refreshed));
     }
-    found.extend(seen.signs.iter().filter_map(|sign| mistold(sign, replay)));
+    found.extend(seen.signs.iter().filter_map(|sign| wrong_ttl_reported(sign, replay)));
     found
 }
 
@@ -62,7 +62,7 @@ fn late(seen: &LockObservations, life: &Life, written: &KeyRefresh, refreshed: &
 
 /// The result of a refresh must have been true at some time during the request. A commit precedes its apply by an
 /// unobservable time, so only the response bounds the end of a lifetime.
-fn mistold(sign: &KeyRefresh, replay: &Replay) -> Option<Violation> {
+fn wrong_ttl_reported(sign: &KeyRefresh, replay: &Replay) -> Option<Violation> {
     if sign.value.is_some() || sign.outcome == Outcome::Unknown {
         return None;
     }

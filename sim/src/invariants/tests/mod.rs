@@ -3,7 +3,9 @@ mod rows;
 
 use super::{Reference, check};
 use crate::checker::{Found, Headers, History, Verdict, read_lines};
-use crate::record::observation::{Applied, Boot, Gauge, Granted, Installed, Listed, Liveness, Recovery, RoleChange, Trial, Watched};
+use crate::record::observation::{
+    Applied, Boot, Gauge, Granted, Installed, Listed, Liveness, LivenessProbe, Recovery, RoleChange, Watched,
+};
 use crate::record::{HostId, Record, Violation};
 use muster::model::NodeId;
 use muster::state::{Command, Condition, KvCommand, Reply};
@@ -161,7 +163,7 @@ fn recovery() -> Recovery {
         election_bound: 4_000_000_000,
         one_leader: Some(1_500_000_000),
         equal_states: Some(9_000_000_000),
-        trials: vec![Trial { what: "put".to_owned(), invoked: 10_000_000_000, succeeded: Some(10_100_000_000) }],
+        trials: vec![LivenessProbe { what: "put".to_owned(), invoked: 10_000_000_000, succeeded: Some(10_100_000_000) }],
         views: running.iter().map(|host| (*host, view.clone())).collect(),
         running,
     }

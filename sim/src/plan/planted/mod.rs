@@ -75,7 +75,7 @@ impl Planted {
 #[cfg(test)]
 mod tests {
     use super::{ALL, HARMLESS, Planted};
-    use crate::plan::rare::{PLACES, TURNS};
+    use crate::plan::rare::{BUGGIFY_POINTS, PLACES};
     use std::collections::BTreeSet;
     use std::path::Path;
 
@@ -103,10 +103,10 @@ mod tests {
         let unlisted = &names(&["if_planted!", "is_planted", "is_planted_every"])
             - &ALL.iter().chain(HARMLESS).map(|planted| planted.switch).collect();
         assert_eq!(unlisted, BTreeSet::new());
-        assert_eq!(names(&[" bound", "is_at_bound", "takes_rare_turn"]), TURNS.iter().map(|(name, _)| *name).collect());
+        assert_eq!(names(&[" bound", "is_at_bound", "takes_rare_turn"]), BUGGIFY_POINTS.iter().map(|(name, _)| *name).collect());
         assert_eq!(
             names(&[" reached", "!reached", "is_at_bound", "takes_rare_turn"]),
-            TURNS.iter().chain(PLACES).map(|(name, _)| *name).collect()
+            BUGGIFY_POINTS.iter().chain(PLACES).map(|(name, _)| *name).collect()
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Clients that register and deregister instances and toggle maintenance, retrying each request until it is
 //! acknowledged; and one that writes to the catalog directly.
 
-use super::plan::{CatalogPlan, Meddling, SERVICES};
+use super::plan::{CatalogBypass, CatalogPlan, SERVICES};
 use super::recorder::CatalogRecorder;
 use super::sidecar::port;
 use crate::harness::workload::Connection;
@@ -95,13 +95,13 @@ pub async fn meddle(plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
         until(&recorder, meddling.at).await;
         let mut connection = Connection::new(meddling.what.0);
         let (path, body) = match meddling.what.1 {
-            Meddling::Wipe(number) => {
+            CatalogBypass::Wipe(number) => {
                 recorder.wipe(number);
                 let instance = &plan.instances[number];
                 ("/v1/catalog/deregister", json!({"Node": instance.agent.to_string(), "ServiceID": &*instance.id}))
             }
-            Meddling::External(which, passes) => ("/v1/catalog/register", external(which, passes)),
-            Meddling::Gone(which) => ("/v1/catalog/deregister", json!({"Node": external_name(which)})),
+            CatalogBypass::External(which, passes) => ("/v1/catalog/register", external(which, passes)),
+            CatalogBypass::Gone(which) => ("/v1/catalog/deregister", json!({"Node": external_name(which)})),
         };
         if let Ok(reply) = connection.ask(Method::PUT, path, body.to_string().into(), TIMEOUT).await
             && (400..500).contains(&reply.status)

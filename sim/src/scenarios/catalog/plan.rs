@@ -49,7 +49,7 @@ pub struct Watcher {
 
 /// A direct write to the catalog, bypassing the agents.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Meddling {
+pub enum CatalogBypass {
     /// Removes an agent's instance.
     Wipe(usize),
     /// Writes an external node of that number, with an instance and a check that passes or not.
@@ -74,7 +74,7 @@ pub struct CatalogPlan {
     /// The operations by instance, each list in order of time.
     pub orders: Vec<Vec<Timed<InstanceOp>>>,
     /// Direct writes, each with the agent that forwards it.
-    pub meddlings: Vec<Timed<(HostId, Meddling)>>,
+    pub meddlings: Vec<Timed<(HostId, CatalogBypass)>>,
     /// The clients that read the catalog.
     pub watchers: Vec<Watcher>,
     /// DNS clients: number, host, and the agent that it queries.
@@ -131,10 +131,10 @@ impl CatalogPlan {
             Op::Deregister => order(InstanceOp::Deregister),
             Op::MaintenanceOn => order(InstanceOp::MaintenanceOn),
             Op::MaintenanceOff => order(InstanceOp::MaintenanceOff),
-            Op::RemoveFromCatalog => meddle(Meddling::Wipe(number)),
-            Op::ExternalPassing(node) => meddle(Meddling::External(node, true)),
-            Op::ExternalCritical(node) => meddle(Meddling::External(node, false)),
-            Op::ExternalGone(node) => meddle(Meddling::Gone(node)),
+            Op::RemoveFromCatalog => meddle(CatalogBypass::Wipe(number)),
+            Op::ExternalPassing(node) => meddle(CatalogBypass::External(node, true)),
+            Op::ExternalCritical(node) => meddle(CatalogBypass::External(node, false)),
+            Op::ExternalGone(node) => meddle(CatalogBypass::Gone(node)),
             Op::Fail(behavior, lasts) => {
                 let end = (at + lasts).min(self.until);
                 match self.instances[number].probe {

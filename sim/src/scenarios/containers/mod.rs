@@ -53,7 +53,7 @@ pub async fn containers() -> Findings {
     engine.stop_faults();
     engine.start();
     cluster.nodes.restart(AGENT);
-    last_blow(&cluster, &engine, &mut rng).await;
+    final_fault(&cluster, &engine, &mut rng).await;
     let (began, mut connection) = (now(), Connection::new(AGENT));
     let mut registered = None;
     let mut violations = Vec::new();
@@ -75,7 +75,7 @@ pub async fn containers() -> Findings {
 }
 
 /// In half of the runs, one of two cases that a later change of the container would hide.
-async fn last_blow(cluster: &Cluster<RealAgent>, engine: &Engine, rng: &mut Prng) {
+async fn final_fault(cluster: &Cluster<RealAgent>, engine: &Engine, rng: &mut Prng) {
     if rng.chance(500_000) {
         return;
     }

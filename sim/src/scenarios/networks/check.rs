@@ -49,16 +49,16 @@ pub(super) struct Served {
 }
 
 /// The requests of a run, and the times of disruptions.
-pub(super) struct Ledger {
+pub(super) struct RequestLog {
     /// The bandwidth of the slowest link, in bytes per second.
     bandwidth: u64,
     /// The longest round trip of any link.
     round_trip: Nanos,
-    entries: Mutex<LedgerEntries>,
+    entries: Mutex<RequestLogEntries>,
 }
 
 #[derive(Default)]
-pub(super) struct LedgerEntries {
+pub(super) struct RequestLogEntries {
     served: Vec<Served>,
     disruptions: Vec<Nanos>,
     /// When each value of the watched key was acknowledged.
@@ -66,14 +66,14 @@ pub(super) struct LedgerEntries {
     is_closed: bool,
 }
 
-impl Ledger {
-    pub(super) fn new(plan: &Plan) -> Ledger {
+impl RequestLog {
+    pub(super) fn new(plan: &Plan) -> RequestLog {
         let bandwidth = plan.links.values().map(|link| link.bandwidth.into()).min().expect("the scenario generates links");
         let round_trip = plan.links.values().map(|link| link.round_trip.as_nanos() as Nanos).max().unwrap_or_default();
-        Ledger { bandwidth, round_trip, entries: Mutex::default() }
+        RequestLog { bandwidth, round_trip, entries: Mutex::default() }
     }
 
-    pub(super) fn entries(&self) -> MutexGuard<'_, LedgerEntries> {
+    pub(super) fn entries(&self) -> MutexGuard<'_, RequestLogEntries> {
         self.entries.lock().expect("no panic while held")
     }
 
@@ -132,7 +132,7 @@ impl Ledger {
 }
 
 /// Waits until every server reaches the highest index that was applied when the faults ended.
-pub(super) async fn catch_up(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &Ledger) -> Result<(), String> {
+pub(super) async fn catch_up(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &RequestLog) -> Result<(), String> {
     let applied = |host: &HostId| cluster.agent(*host).and_then(|agent| agent.raft_status()).map_or(0, |status| status.applied);
     let goal = plan.servers.iter().map(applied).max().unwrap_or_default();
     // A snapshot holds every large value, and the log behind it may hold them again.

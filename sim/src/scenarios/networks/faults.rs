@@ -1,6 +1,6 @@
 //! The faults of one round. None of them affects the core.
 
-use super::check::Ledger;
+use super::check::RequestLog;
 use super::{CLIENTS, FAULTS_LAST};
 use crate::harness::script::note;
 use crate::harness::{Cluster, RealAgent};
@@ -13,7 +13,7 @@ use std::time::Duration;
 const MAX_HOLD: Duration = Duration::from_secs(2);
 
 /// Injects and heals one round's faults. A fault resets the disks that it touches, so `set_disks` follows each.
-pub(super) async fn round(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &Ledger, mut rng: Prng, set_disks: &impl Fn()) {
+pub(super) async fn round(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &RequestLog, mut rng: Prng, set_disks: &impl Fn()) {
     let inject = async |faults: Vec<Fault>, lasts: Duration| {
         let active: Vec<_> = faults.iter().map(|fault| cluster.faults.inject(fault, None)).collect();
         set_disks();

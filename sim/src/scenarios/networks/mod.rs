@@ -18,7 +18,7 @@ use crate::record::{HostId, Prng, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
-use check::Ledger;
+use check::RequestLog;
 use hyper::Method;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ pub async fn networks() -> Findings {
         }
     }
 
-    let (ledger, recorder) = (Arc::new(Ledger::new(&plan)), HistoryRecorder::new());
+    let (ledger, recorder) = (Arc::new(RequestLog::new(&plan)), HistoryRecorder::new());
     let programs = users::start(&cluster.nodes, plan.seed, &ledger, &recorder);
     for round in 0..ROUNDS {
         KernelWait::after(Duration::from_secs(3)).await;

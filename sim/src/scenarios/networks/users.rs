@@ -1,6 +1,6 @@
 //! The clients: small writes now and then, reads, renewals, large values, long responses and old blocking queries.
 
-use super::check::{Ledger, Purpose, Served};
+use super::check::{Purpose, RequestLog, Served};
 use super::{CLIENTS, USERS};
 use crate::checker::{Action, Mode};
 use crate::harness::Nodes;
@@ -24,7 +24,7 @@ const LARGE_KEYS: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Starts the clients of both client agents. They end when the ledger is closed.
-pub(super) fn start(nodes: &Nodes, seed: u64, ledger: &Arc<Ledger>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
+pub(super) fn start(nodes: &Nodes, seed: u64, ledger: &Arc<RequestLog>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
     let mut programs = Vec::new();
     let mut number = 0;
     for (agent, machine) in CLIENTS.into_iter().zip(USERS) {
@@ -49,7 +49,7 @@ pub(super) fn start(nodes: &Nodes, seed: u64, ledger: &Arc<Ledger>, recorder: &H
 struct NetworkUser {
     agent: HostId,
     kv_client: KvClient,
-    ledger: Arc<Ledger>,
+    ledger: Arc<RequestLog>,
     rng: Prng,
 }
 
@@ -125,11 +125,11 @@ impl NetworkUser {
     /// Increments the watched key, once more after the end so that every blocking query returns.
     async fn change_watched(mut self) {
         for value in 1_u64.. {
-            let goes_on = self.pause(8_000..20_000).await;
+            let should_continue = self.pause(8_000..20_000).await;
             if self.ask(Purpose::Write, (Method::PUT, WATCHED), value.to_string().into(), 0).await {
                 self.ledger.entries().changes.insert(value, now());
             }
-            if !goes_on {
+            if !should_continue {
                 return;
             }
         }

@@ -1,6 +1,6 @@
 //! Translates the faults of a scenario file, which name zones, into the simulator's faults.
 
-use super::file::Story;
+use super::file::WhatIf;
 use crate::harness::fault::ActiveFault;
 use crate::harness::{Cluster, RealAgent};
 use crate::record::syntax::Line;
@@ -15,7 +15,7 @@ pub const GROUPS: [&str; 4] = ["leader", "servers", "clients", "all"];
 const VERBS: &str = "cut, unlink, crash, power-loss, restart, freeze, slow-disk, slow-cpu, loss or delay";
 
 #[derive(Debug, Clone, PartialEq)]
-enum StoryTarget {
+enum WhatIfTarget {
     /// The leader at that moment.
     Leader,
     /// These hosts. A zone includes the host of its clients.
@@ -23,9 +23,9 @@ enum StoryTarget {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-enum StoryFault {
+enum WhatIfFault {
     Cut,
-    Unlink(StoryTarget),
+    Unlink(WhatIfTarget),
     Crash(Crash),
     Restart,
     Freeze,
@@ -39,81 +39,81 @@ enum StoryFault {
 
 /// A fault and its time.
 #[derive(Debug, Clone, PartialEq)]
-pub struct StoryEvent {
+pub struct WhatIfEvent {
     during: Range<Duration>,
-    kind: StoryFault,
-    target: StoryTarget,
+    kind: WhatIfFault,
+    target: WhatIfTarget,
 }
 
-impl StoryEvent {
+impl WhatIfEvent {
     /// Reads words such as `cut b` or `slow-disk leader 500ms`.
-    pub fn parse(during: Range<Duration>, what: &str, story: &Story) -> Result<StoryEvent, String> {
+    pub fn parse(during: Range<Duration>, what: &str, story: &WhatIf) -> Result<WhatIfEvent, String> {
         if during.is_empty() || during.end > story.duration {
             return Err("a fault must last longer than 0s, and be over within the duration".to_owned());
         }
         let mut line = Line::new(what);
         let (verb, target) = (line.word("a fault")?, read_target(&mut line, story));
         let kind = match verb {
-            "cut" => StoryFault::Cut,
-            "unlink" => StoryFault::Unlink(read_target(&mut line, story)?),
-            "crash" => StoryFault::Crash(Crash::Process),
-            "power-loss" => StoryFault::Crash(Crash::Power),
-            "restart" => StoryFault::Restart,
-            "freeze" => StoryFault::Freeze,
-            "slow-disk" => StoryFault::SlowDisk(line.read()?),
+            "cut" => WhatIfFault::Cut,
+            "unlink" => WhatIfFault::Unlink(read_target(&mut line, story)?),
+            "crash" => WhatIfFault::Crash(Crash::Process),
+            "power-loss" => WhatIfFault::Crash(Crash::Power),
+            "restart" => WhatIfFault::Restart,
+            "freeze" => WhatIfFault::Freeze,
+            "slow-disk" => WhatIfFault::SlowDisk(line.read()?),
             "slow-cpu" => {
-                StoryFault::SlowCpu(Some(line.read()?).filter(|it| (2..=100).contains(it)).ok_or("slow-cpu must be 2 to 100 times")?)
+                WhatIfFault::SlowCpu(Some(line.read()?).filter(|it| (2..=100).contains(it)).ok_or("slow-cpu must be 2 to 100 times")?)
             }
             "loss" => {
                 let word = line.word("a share such as 5%")?;
                 let percent = word.strip_suffix('%').and_then(|it| it.parse::<f64>().ok()).filter(|it| (0.0..100.0).contains(it));
-                StoryFault::Loss((percent.ok_or_else(|| format!("{word:?} must be a share below 100%, such as 5%"))? * 1e4) as u32)
+                WhatIfFault::Loss((percent.ok_or_else(|| format!("{word:?} must be a share below 100%, such as 5%"))? * 1e4) as u32)
             }
-            "delay" => StoryFault::Delay(line.read()?),
+            "delay" => WhatIfFault::Delay(line.read()?),
             other => return Err(format!("{other:?} must be {VERBS}")),
         };
         let target = target?;
-        line.end().map(|()| StoryEvent { during, kind, target })
+        line.end().map(|()| WhatIfEvent { during, kind, target })
     }
 
     /// The simulator faults that apply this event to `hosts`.
-    fn faults(&self, hosts: &[HostId], story: &Story, leader: Option<HostId>) -> Vec<Fault> {
+    fn faults(&self, hosts: &[HostId], story: &WhatIf, leader: Option<HostId>) -> Vec<Fault> {
         let agents = story.agents.iter().filter(|agent| hosts.contains(&agent.host));
         let each = |fault: &dyn Fn(FaultTarget) -> Fault| agents.clone().map(|agent| fault(FaultTarget::At(agent.host))).collect();
         match &self.kind {
             _ if hosts.is_empty() => Vec::new(),
-            StoryFault::Cut => vec![Fault::Split(hosts.to_vec())],
-            StoryFault::Unlink(others) => {
+            WhatIfFault::Cut => vec![Fault::Split(hosts.to_vec())],
+            WhatIfFault::Unlink(others) => {
                 let pairs = others.hosts(leader).into_iter().flat_map(|other| hosts.iter().map(move |host| (*host, other)));
                 pairs.filter(|(host, other)| host != other).map(|(host, other)| Fault::Unlink(host, other)).collect()
             }
-            StoryFault::Crash(how) => each(&|target| Fault::Crash(target, *how)),
-            StoryFault::Restart => {
+            WhatIfFault::Crash(how) => each(&|target| Fault::Crash(target, *how)),
+            WhatIfFault::Restart => {
                 agents.map(|it| if it.config.leave_on_terminate { Fault::Leave } else { Fault::Stop }(FaultTarget::At(it.host))).collect()
             }
-            StoryFault::Freeze => each(&Fault::Freeze),
-            StoryFault::SlowDisk(longest) => each(&|target| Fault::SlowDisk(target, *longest)),
-            StoryFault::SlowCpu(times) => each(&|target| Fault::SlowCpu(target, *times)),
+            WhatIfFault::Freeze => each(&Fault::Freeze),
+            WhatIfFault::SlowDisk(longest) => each(&|target| Fault::SlowDisk(target, *longest)),
+            WhatIfFault::SlowCpu(times) => each(&|target| Fault::SlowCpu(target, *times)),
             // These only record the fault: `lay_links` configures each link.
-            StoryFault::Loss(share) => vec![Fault::Loss(*share)],
-            StoryFault::Delay(more) => vec![Fault::Slow(*more..*more)],
+            WhatIfFault::Loss(share) => vec![Fault::Loss(*share)],
+            WhatIfFault::Delay(more) => vec![Fault::Slow(*more..*more)],
         }
     }
 }
 
-impl StoryTarget {
+impl WhatIfTarget {
     fn hosts(&self, leader: Option<HostId>) -> Vec<HostId> {
         match self {
-            StoryTarget::Leader => leader.into_iter().collect(),
-            StoryTarget::Machines(all) => all.clone(),
+            WhatIfTarget::Leader => leader.into_iter().collect(),
+            WhatIfTarget::Machines(all) => all.clone(),
         }
     }
 }
 
-fn read_target(line: &mut Line<'_>, story: &Story) -> Result<StoryTarget, String> {
+fn read_target(line: &mut Line<'_>, story: &WhatIf) -> Result<WhatIfTarget, String> {
     let word = line.word("a zone or an agent")?;
     if word == "leader" {
-        return Ok(StoryTarget::Leader);
+        return Ok(WhatIfTarget::Leader);
     }
     let of_name = |name: &str| {
         let is_meant =
@@ -128,14 +128,14 @@ fn read_target(line: &mut Line<'_>, story: &Story) -> Result<StoryTarget, String
     let mut machines = word.split(',').map(of_name).collect::<Result<Vec<_>, _>>()?.concat();
     machines.sort();
     machines.dedup();
-    Ok(StoryTarget::Machines(machines))
+    Ok(WhatIfTarget::Machines(machines))
 }
 
 /// An active event, the hosts that it hit, and its faults.
-pub struct ActiveEvent<'a>(&'a StoryEvent, Vec<HostId>, Vec<ActiveFault>);
+pub struct ActiveEvent<'a>(&'a WhatIfEvent, Vec<HostId>, Vec<ActiveFault>);
 
 /// Sets the latency of every link, plus the loss and delay of the active events.
-pub fn lay_links(story: &Story, running: &[ActiveEvent<'_>]) {
+pub fn lay_links(story: &WhatIf, running: &[ActiveEvent<'_>]) {
     let machines = || (0..story.zones.len()).flat_map(|zone| story.machines(zone).map(move |host| (zone, host)));
     let config = |(from_zone, from): (usize, HostId), (to_zone, to): (usize, HostId)| {
         let mut config = NetworkConfig {
@@ -144,8 +144,8 @@ pub fn lay_links(story: &Story, running: &[ActiveEvent<'_>]) {
         };
         for ActiveEvent(event, ..) in running.iter().filter(|ActiveEvent(_, hosts, _)| hosts.contains(&from) || hosts.contains(&to)) {
             match event.kind {
-                StoryFault::Loss(share) => config.loss = config.loss.max(share),
-                StoryFault::Delay(more) => config.latency = config.latency.start + more..config.latency.end + more,
+                WhatIfFault::Loss(share) => config.loss = config.loss.max(share),
+                WhatIfFault::Delay(more) => config.latency = config.latency.start + more..config.latency.end + more,
                 _ => {}
             }
         }
@@ -156,7 +156,7 @@ pub fn lay_links(story: &Story, running: &[ActiveEvent<'_>]) {
 }
 
 /// Injects and heals the story's faults, starting now.
-pub async fn inject(story: &Story, cluster: &Cluster<RealAgent>) {
+pub async fn inject(story: &WhatIf, cluster: &Cluster<RealAgent>) {
     let (start, mut running, mut leader) = (now(), Vec::<ActiveEvent<'_>>::new(), None);
     let mut moments: Vec<Duration> = story.events.iter().flat_map(|event| [event.during.start, event.during.end]).collect();
     moments.sort();

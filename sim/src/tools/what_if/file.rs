@@ -1,6 +1,6 @@
 //! A scenario file, read and checked. `docs/what-if.md` lists its keys.
 
-use super::faults::StoryEvent;
+use super::faults::WhatIfEvent;
 use super::probes::Request;
 use super::tuning;
 use crate::record::{HostId, PlanSyntax};
@@ -32,7 +32,7 @@ impl<'de, T: PlanSyntax> Deserialize<'de> for InWords<T> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RawStory {
+struct RawWhatIf {
     #[serde(default)]
     about: String,
     seeds: Option<u64>,
@@ -131,7 +131,7 @@ pub struct PlacedAgent {
     pub host: HostId,
     /// Such as `a-server-1`.
     pub name: String,
-    /// Index into [`Story::zones`].
+    /// Index into [`WhatIf::zones`].
     pub zone: usize,
     /// Whether it takes part in Raft.
     pub is_server: bool,
@@ -141,7 +141,7 @@ pub struct PlacedAgent {
 
 /// A parsed scenario file: a cluster, its faults and the expectations.
 #[derive(Debug)]
-pub struct Story {
+pub struct WhatIf {
     /// The question that the scenario answers.
     pub about: String,
     /// How many seeds are run.
@@ -163,7 +163,7 @@ pub struct Story {
     /// Timeout per request.
     pub timeout: Duration,
     /// The scheduled faults.
-    pub events: Vec<StoryEvent>,
+    pub events: Vec<WhatIfEvent>,
     /// The limits that the runs must meet.
     pub expected: Expectations,
 }
@@ -180,16 +180,16 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     text.map_err(|reason| format!("{}: {reason}", path.display()))
 }
 
-impl Story {
+impl WhatIf {
     /// Reads a scenario. The configuration files that it names are looked for in `directory`.
-    pub fn parse(text: &str, directory: &Path) -> Result<Story, String> {
+    pub fn parse(text: &str, directory: &Path) -> Result<WhatIf, String> {
         let at = |span: Range<usize>, rule: &str| format!("line {}: {rule}", text[..span.start].matches('\n').count() + 1);
-        let raw: RawStory = toml::from_str(text).map_err(|e| at(e.span().unwrap_or(0..0), e.message()))?;
+        let raw: RawWhatIf = toml::from_str(text).map_err(|e| at(e.span().unwrap_or(0..0), e.message()))?;
         let time = |given: &Option<InWords<Duration>>, usual| given.as_ref().map_or(Duration::from_millis(usual), |time| time.0);
         let latency = |given: &Option<InWords<Range<Duration>>>, from, to| {
             given.as_ref().map_or(Duration::from_micros(from)..Duration::from_micros(to), |latency| latency.0.clone())
         };
-        let mut story = Story {
+        let mut story = WhatIf {
             about: raw.about.clone(),
             seeds: raw.seeds.unwrap_or(20),
             duration: raw.duration.0,
@@ -218,7 +218,7 @@ impl Story {
         }
         for fault in &raw.fault {
             let RawFault { at: begin, lasts, what } = fault.get_ref();
-            story.events.push(StoryEvent::parse(begin.0..begin.0 + lasts.0, what, &story).map_err(|rule| at(fault.span(), &rule))?);
+            story.events.push(WhatIfEvent::parse(begin.0..begin.0 + lasts.0, what, &story).map_err(|rule| at(fault.span(), &rule))?);
         }
         story.check().map(|()| story)
     }
@@ -235,7 +235,7 @@ impl Story {
 
     /// The hosts of a zone, including that of its clients.
     pub fn machines(&self, zone: usize) -> impl Iterator<Item = HostId> {
-        self.agents.iter().filter(move |agent| agent.zone == zone).map(|agent| agent.host).chain([Story::programs_of(zone)])
+        self.agents.iter().filter(move |agent| agent.zone == zone).map(|agent| agent.host).chain([WhatIf::programs_of(zone)])
     }
 
     fn check_zone(&self, raw: &RawZone) -> Result<(), String> {

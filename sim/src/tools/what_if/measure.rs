@@ -1,6 +1,6 @@
 //! Computes the statistics of one run from client observations and the true state.
 
-use super::file::Story;
+use super::file::WhatIf;
 use super::probes::{ProbeResult, Request, Sample, ZoneClient};
 use crate::checker::Nanos;
 use crate::record::{Fault, HostId, InjectedFault, Violation};
@@ -70,7 +70,7 @@ fn service(probe: &ZoneClient, probes: &[ZoneClient], injected: &[InjectedFault]
             }
             Some(ProbeResult::Instances(agents)) => {
                 let is_in_force = |it: &&InjectedFault| it.to.is_none_or(|end| end > sample.to);
-                let hides = |it: &&InjectedFault| agents.iter().any(|agent| is_away(it, *agent, Some(Story::programs_of(probe.zone))));
+                let hides = |it: &&InjectedFault| agents.iter().any(|agent| is_away(it, *agent, Some(WhatIf::programs_of(probe.zone))));
                 injected.iter().filter(is_in_force).filter(hides).map(|it| it.from).min()
             }
         };
@@ -108,7 +108,7 @@ fn false_alarms(probe: &ZoneClient, injected: &[InjectedFault]) -> u64 {
         .filter_map(|it| if let Some(ProbeResult::Instances(agents)) = &it.shown { Some((it.to, agents)) } else { None });
     let was_away = |agent: HostId, at: Nanos| {
         let is_near = |it: &&InjectedFault| it.from <= at && it.to.is_none_or(|end| at < end + AFTERMATH);
-        injected.iter().filter(is_near).any(|it| is_away(it, agent, None) || is_away(it, agent, Some(Story::programs_of(probe.zone))))
+        injected.iter().filter(is_near).any(|it| is_away(it, agent, None) || is_away(it, agent, Some(WhatIf::programs_of(probe.zone))))
     };
     let pairs = answers.clone().zip(answers.skip(1));
     pairs.map(|((_, before), (at, after))| before.difference(after).filter(|agent| !was_away(**agent, at)).count() as u64).sum()

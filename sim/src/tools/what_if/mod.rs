@@ -1,6 +1,6 @@
 //! `play`: measures how a cluster like the user's behaves under faults, as its clients see it.
 //!
-//! A [`Story`] is read from a file. Each seed runs it once, and [`StoryStats`] aggregates the runs.
+//! A [`WhatIf`] is read from a file. Each seed runs it once, and [`WhatIfStats`] aggregates the runs.
 
 mod faults;
 mod file;
@@ -11,8 +11,8 @@ mod stats;
 mod tests;
 mod tuning;
 
-pub use file::{Story, read_text};
-pub use stats::StoryStats;
+pub use file::{WhatIf, read_text};
+pub use stats::WhatIfStats;
 
 use crate::checker::page::Page;
 use crate::checker::rounds::Budget;
@@ -48,7 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FORMS_WITHIN: Duration = Duration::from_secs(120);
 
 /// Runs one seed. An error says why nothing could be measured.
-pub fn simulate(story: &Arc<Story>, seed: u64, is_drawn: bool) -> (Result<Measured, String>, Option<Page>) {
+pub fn simulate(story: &Arc<WhatIf>, seed: u64, is_drawn: bool) -> (Result<Measured, String>, Option<Page>) {
     let shared = story.clone();
     let simulated = simulate_with(seed, ViewOptions { timeline: is_drawn, ..ViewOptions::default() }, move || run(shared, seed));
     let mut measured = simulated.value.and_then(|measured| measured);
@@ -60,11 +60,11 @@ pub fn simulate(story: &Arc<Story>, seed: u64, is_drawn: bool) -> (Result<Measur
     (measured, page)
 }
 
-async fn run(story: Arc<Story>, seed: u64) -> Result<Measured, String> {
+async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
     let hosts = |is_server| story.agents.iter().filter(|agent| agent.is_server == is_server).map(|agent| agent.host).collect();
-    let users = (0..story.zones.len()).map(Story::programs_of).collect();
+    let users = (0..story.zones.len()).map(WhatIf::programs_of).collect();
     let plan = Plan { servers: hosts(true), clients: hosts(false), users, latency: story.within_zone.clone(), ..Plan::empty("play", seed) };
-    story.zones.iter().enumerate().for_each(|(zone, name)| timeline::name(Story::programs_of(zone), format!("{name}-programs")));
+    story.zones.iter().enumerate().for_each(|(zone, name)| timeline::name(WhatIf::programs_of(zone), format!("{name}-programs")));
     for agent in &story.agents {
         timeline::name(agent.host, agent.name.clone());
         configure(agent.host, "node_name", agent.name.as_str().into());
@@ -101,7 +101,7 @@ async fn run(story: Arc<Story>, seed: u64) -> Result<Measured, String> {
 }
 
 /// Gives every agent an instance of `web`, and waits until all are healthy.
-async fn register(story: Arc<Story>) -> Result<(), String> {
+async fn register(story: Arc<WhatIf>) -> Result<(), String> {
     for agent in &story.agents {
         insist(agent.host, Method::PUT, "/v1/agent/service/register", &json!({"Name": "web", "Port": probes::port_of(agent.host)})).await?;
     }

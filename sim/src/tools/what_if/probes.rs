@@ -1,6 +1,6 @@
 //! The clients of each zone: one per kind of request, which polls an agent of its zone.
 
-use super::file::Story;
+use super::file::WhatIf;
 use crate::checker::{Action, Mode, Nanos};
 use crate::harness::Nodes;
 use crate::harness::dns::{self, DNS, DnsTransport};
@@ -72,7 +72,7 @@ pub struct Sample {
 /// All requests of one client.
 #[derive(Debug, Clone)]
 pub struct ZoneClient {
-    /// Index into [`Story::zones`].
+    /// Index into [`WhatIf::zones`].
     pub zone: usize,
     /// The kind of request that the client sends.
     pub request: Request,
@@ -86,16 +86,16 @@ pub fn port_of(agent: HostId) -> u16 {
 }
 
 /// Starts all clients. They poll until `end`.
-pub fn start(story: &Arc<Story>, nodes: &Nodes, recorder: &HistoryRecorder, end: Nanos) -> Vec<JoinHandle<ZoneClient>> {
+pub fn start(story: &Arc<WhatIf>, nodes: &Nodes, recorder: &HistoryRecorder, end: Nanos) -> Vec<JoinHandle<ZoneClient>> {
     let all = (0..story.zones.len())
         .flat_map(|zone| story.requests.iter().map(move |request| ZoneClient { zone, request: *request, samples: Vec::new() }));
     (1..)
         .zip(all)
-        .map(|(client, it)| nodes.spawn(Story::programs_of(it.zone), ask_until(it, client, story.clone(), recorder.clone(), end)))
+        .map(|(client, it)| nodes.spawn(WhatIf::programs_of(it.zone), ask_until(it, client, story.clone(), recorder.clone(), end)))
         .collect()
 }
 
-async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<Story>, recorder: HistoryRecorder, end: Nanos) -> ZoneClient {
+async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<WhatIf>, recorder: HistoryRecorder, end: Nanos) -> ZoneClient {
     // Clients run beside a client agent, if their zone has one.
     let agent = story.agents.iter().filter(|it| it.zone == probe.zone).min_by_key(|it| it.is_server).expect("a zone has an agent").host;
     let mut kv_client = KvClient { client, connection: Connection::new(agent), recorder, timeout: story.timeout };
@@ -110,7 +110,7 @@ async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<Story>, record
     probe
 }
 
-async fn ask(probe: &ZoneClient, story: &Story, kv_client: &mut KvClient, rng: &mut Prng) -> Option<ProbeResult> {
+async fn ask(probe: &ZoneClient, story: &WhatIf, kv_client: &mut KvClient, rng: &mut Prng) -> Option<ProbeResult> {
     let key = |zone: usize| Arc::from(format!("zone/{}", story.zones[zone]));
     let instances =
         |ports: Vec<u16>| ProbeResult::Instances(ports.into_iter().map(|port| HostId(port.wrapping_sub(FIRST_PORT) as u8)).collect());

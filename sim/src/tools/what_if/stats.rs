@@ -1,6 +1,6 @@
 //! Aggregates the runs of a story into distributions, and checks the expectations.
 
-use super::file::{InWords, Story};
+use super::file::{InWords, WhatIf};
 use super::measure::{Measured, ServiceStats};
 use super::probes::Request;
 use crate::record::PlanSyntax;
@@ -9,8 +9,8 @@ use std::fmt::Write;
 use std::time::Duration;
 
 /// The runs so far.
-pub struct StoryStats<'a> {
-    story: &'a Story,
+pub struct WhatIfStats<'a> {
+    story: &'a WhatIf,
     runs: Vec<(u64, Measured)>,
     /// Runs that violated an invariant or could not be measured, as text.
     problems: Vec<String>,
@@ -49,10 +49,10 @@ struct Finding {
     text: String,
 }
 
-impl<'a> StoryStats<'a> {
+impl<'a> WhatIfStats<'a> {
     /// Starts without any run.
-    pub fn new(story: &'a Story) -> StoryStats<'a> {
-        StoryStats { story, runs: Vec::new(), problems: Vec::new() }
+    pub fn new(story: &'a WhatIf) -> WhatIfStats<'a> {
+        WhatIfStats { story, runs: Vec::new(), problems: Vec::new() }
     }
 
     /// Adds the run of a seed.

@@ -1,6 +1,6 @@
 use super::measure::{ServiceStats, measure};
 use super::probes::{ProbeResult, Request, Sample, ZoneClient};
-use super::{SHIPPED, Story};
+use super::{SHIPPED, WhatIf};
 use crate::record::{Crash, Fault, FaultTarget, HostId, InjectedFault};
 use std::path::Path;
 
@@ -43,7 +43,7 @@ fn a_dead_instance_that_is_listed_is_stale_and_a_living_one_that_is_not_is_a_fal
 #[test]
 fn shipped_scenarios_are_read_and_stand_in_the_manual() {
     for (name, text) in SHIPPED {
-        let story = Story::parse(text, Path::new("")).unwrap_or_else(|e| panic!("{name}: {e}"));
+        let story = WhatIf::parse(text, Path::new("")).unwrap_or_else(|e| panic!("{name}: {e}"));
         assert!(!story.events.is_empty() && include_str!("../../../../docs/what-if.md").contains(&format!("| `{name}`")), "{name}");
     }
 }
@@ -64,7 +64,7 @@ fn a_mistake_is_reported_with_its_line_and_rule() {
         ("[config]\nhcl = \"performance { raft_multiplier = 99 }\"", "raft_multiplier"),
         ("[expect]\nzones = [\"x\"]", "expect.zones: \"x\" must be a zone"),
     ] {
-        let refusal = Story::parse(&format!("{begin}{rest}"), Path::new("")).unwrap_err();
+        let refusal = WhatIf::parse(&format!("{begin}{rest}"), Path::new("")).unwrap_err();
         assert!(refusal.contains(expected), "{refusal}");
     }
 }
