@@ -39,7 +39,7 @@ impl Tally {
         [
             format!("[{bar:-<30}] {} runs, {} failed, {rate:.0} per minute", self.done, self.wrong.len()),
             format!("operations checked: {}", self.counts.get("operations").unwrap_or(&0)),
-            format!("faults: {}", most_first(&self.faults)),
+            format!("faults: {}", by_count(&self.faults)),
         ]
     }
 
@@ -50,11 +50,11 @@ impl Tally {
         let (right, counts) = (done - wrong.len() as u64, counts.join(", "));
         let mut text = format!("{scenario}: {right} of {done} runs right; {virtual_seconds:.0} virtual seconds, {events} events; {counts}");
         if !self.faults.is_empty() {
-            text += &format!("\nfaults: {}", most_first(&self.faults));
+            text += &format!("\nfaults: {}", by_count(&self.faults));
         }
         if !self.reached.is_empty() {
             text +=
-                &format!("\nrare paths, {} of {}: {}", self.reached.len(), BUGGIFY_POINTS.len() + PLACES.len(), most_first(&self.reached));
+                &format!("\nrare paths, {} of {}: {}", self.reached.len(), BUGGIFY_POINTS.len() + PLACES.len(), by_count(&self.reached));
         }
         if wrong.is_empty() { text } else { format!("{text}\nfailed seeds: {wrong:?}") }
     }
@@ -94,7 +94,7 @@ fn add(sums: &mut Sums, more: &Sums) {
     }
 }
 
-fn most_first(sums: &Sums) -> String {
+fn by_count(sums: &Sums) -> String {
     let mut all: Vec<_> = sums.iter().collect();
     all.sort_by_key(|(_, n)| std::cmp::Reverse(**n));
     all.iter().map(|(name, n)| format!("{name} {n}")).collect::<Vec<_>>().join(", ")

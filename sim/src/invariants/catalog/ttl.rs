@@ -51,8 +51,8 @@ fn early(
         return None;
     }
     // Between two samples it may have been deregistered and registered again, which starts it as critical.
-    let anew = |order: &InstanceRequest| order.action == InstanceOp::Deregister && order.invoked <= after.at;
-    if truth.orders().any(|order| anew(order) && order.done.is_none_or(|done| done >= before.at)) {
+    let is_reset = |order: &InstanceRequest| order.action == InstanceOp::Deregister && order.invoked <= after.at;
+    if truth.orders().any(|order| is_reset(order) && order.done.is_none_or(|done| done >= before.at)) {
         return None;
     }
     let received = truth

@@ -117,7 +117,7 @@ impl<R: Runtime> Federation<'_, R> {
                 }
             };
             let (delivery, wait) =
-                if min_index == 0 { (Delivery::Hedged, Duration::ZERO) } else { (Delivery::InTurn, self.router.longest_wait(options)) };
+                if min_index == 0 { (Delivery::Hedged, Duration::ZERO) } else { (Delivery::InTurn, self.router.max_wait(options)) };
             let call = RemoteCall { datacenter, requester, request, delivery, until: R::now() + config.rpc_hold_timeout + SLACK + wait };
             let (server, offer) = match self.links().call(&call).await? {
                 (server, AgentResponse::Offered(offer)) if min_index > 0 => (server, offer),

@@ -124,7 +124,7 @@ impl<R: Runtime> Router<R> {
                 (query, options) if takes_offer => AgentRequest::ReadOrOffer { query, options, relay },
                 (query, options) => AgentRequest::Read { query, options, relay },
             });
-            let timeout = self.rpc_timeout(relay, hold) + self.longest_wait(options);
+            let timeout = self.rpc_timeout(relay, hold) + self.max_wait(options);
             let repeat = if min_index == 0 { Repeat::Always } else { Repeat::WhenLost };
             let asked = match (relay, min_index) {
                 (Relay::Server, 0) => Box::pin(self.ask_leader(&options.requester, addr, &request, repeat, timeout)).await,
@@ -308,7 +308,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The longest that a blocking query can wait on the server that answers it.
-    pub(crate) fn longest_wait(&self, options: &ReadOptions) -> Duration {
+    pub(crate) fn max_wait(&self, options: &ReadOptions) -> Duration {
         match options.min_index {
             0 => Duration::ZERO,
             _ => patience(options.wait, self.config().default_query_time, self.config().max_query_time, u64::MAX),

@@ -65,7 +65,7 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
         return Box::pin(super::list_stream::follow::<R, B>(call, Query::HealthService { service, choice }, options)).await;
     }
     let (rows, reported) = call.ask_list::<R>(Query::HealthService { service, choice }, options).await?;
-    let reported = if call.params.value("near").is_some() { reported.asked_anew() } else { reported };
+    let reported = if call.params.value("near").is_some() { reported.via_blocking_query() } else { reported };
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Instances(instances) = rows else { return None };
         // Assumes that all instances have about as many checks as the first.

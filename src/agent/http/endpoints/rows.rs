@@ -62,7 +62,7 @@ impl PreparedAnswer {
     }
 
     /// Marks the answer as a blocking query, where Consul would not use streaming either.
-    pub(super) fn asked_anew(self) -> PreparedAnswer {
+    pub(super) fn via_blocking_query(self) -> PreparedAnswer {
         PreparedAnswer { answered: QueryAnswer { query_backend: QueryBackend::BlockingQuery, ..self.answered } }
     }
 
