@@ -56,7 +56,7 @@ const LAYERINGS: [Layering; 3] = [
     Layering {
         directory: "sim/src/",
         root: &[],
-        layers: &["record", "world", "plan", "invariants", "harness", "scenarios", "tools", "live", "cli", "bin main", "lib"],
+        layers: &["record", "world", "plan", "invariants", "harness", "scenarios", "tools", "library live", "cli", "bin main", "lib"],
     },
 ];
 

@@ -1,18 +1,21 @@
-//! A DNS client for SRV queries over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
+//! A DNS client for A and SRV queries over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
 
 use crate::record::Prng;
 use crate::world;
 use crate::world::runtime::Sim;
 use muster::runtime::{self, Runtime, UdpSocket};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Port of the DNS interface.
 pub const DNS: u16 = 8600;
 
-const SRV: u16 = 33;
+/// The type of address records.
+pub const A: u16 = 1;
+/// The type of service records.
+pub const SRV: u16 = 33;
 const OPT: u16 = 41;
 /// The EDNS payload size that we advertise.
 const UDP_SIZE: u16 = 4096;
@@ -37,10 +40,41 @@ pub struct SrvResponse {
     pub targets: Vec<(String, u16)>,
 }
 
+/// A response with its A and SRV records, in the order of the message.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DnsResponse {
+    /// The response code.
+    pub rcode: u8,
+    /// The TC bit.
+    pub truncated: bool,
+    /// The A records of all sections: name, address and TTL in seconds.
+    pub addresses: Vec<(String, Ipv4Addr, u32)>,
+    /// The SRV records of the answer section: target, port and TTL in seconds.
+    pub services: Vec<(String, u16, u32)>,
+}
+
+impl From<DnsResponse> for SrvResponse {
+    fn from(DnsResponse { rcode, truncated, services, .. }: DnsResponse) -> SrvResponse {
+        let mut targets: Vec<(String, u16)> = services.into_iter().map(|(target, port, _)| (target, port)).collect();
+        targets.sort();
+        SrvResponse { rcode, truncated, targets }
+    }
+}
+
 /// Queries `at` for the SRV records of `name`. Returns `None` on timeout, and an error for a malformed response.
 pub async fn ask(at: SocketAddr, name: &str, over: DnsTransport, rng: &mut Prng, timeout: Duration) -> Result<Option<SrvResponse>, String> {
-    let id = rng.below(65_536) as u16;
-    let query = question(id, name);
+    Ok(lookup(at, (name, SRV), over, rng.below(65_536) as u16, timeout).await?.map(SrvResponse::from))
+}
+
+/// Like [`ask`], for a name and a record type, under the query ID `id`.
+pub async fn lookup(
+    at: SocketAddr,
+    (name, kind): (&str, u16),
+    over: DnsTransport,
+    id: u16,
+    timeout: Duration,
+) -> Result<Option<DnsResponse>, String> {
+    let query = question(id, name, kind);
     let exchange = async {
         match over {
             DnsTransport::Udp => over_udp(at, &query).await,
@@ -48,7 +82,9 @@ pub async fn ask(at: SocketAddr, name: &str, over: DnsTransport, rng: &mut Prng,
         }
     };
     match runtime::timeout::<Sim, _>(timeout, exchange).await {
-        Ok(Ok(reply)) => read(&reply, id, name).map(Some).ok_or_else(|| format!("{at} answered {name} with {}", reply.escape_ascii())),
+        Ok(Ok(reply)) => {
+            parse(&reply, id, name, kind).map(Some).ok_or_else(|| format!("{at} answered {name} with {}", reply.escape_ascii()))
+        }
         Ok(Err(_)) | Err(_) => Ok(None),
     }
 }
@@ -70,7 +106,7 @@ async fn over_tcp(at: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     Ok(reply)
 }
 
-fn question(id: u16, name: &str) -> Vec<u8> {
+fn question(id: u16, name: &str, kind: u16) -> Vec<u8> {
     let mut query = Vec::new();
     query.extend_from_slice(&id.to_be_bytes());
     query.extend_from_slice(&[1, 0, 0, 1, 0, 0, 0, 0, 0, 1]);
@@ -79,7 +115,7 @@ fn question(id: u16, name: &str) -> Vec<u8> {
         query.extend_from_slice(label.as_bytes());
     }
     query.push(0);
-    query.extend_from_slice(&SRV.to_be_bytes());
+    query.extend_from_slice(&kind.to_be_bytes());
     query.extend_from_slice(&[0, 1, 0]);
     query.extend_from_slice(&OPT.to_be_bytes());
     query.extend_from_slice(&UDP_SIZE.to_be_bytes());
@@ -92,32 +128,35 @@ fn number(bytes: &[u8], at: usize) -> Option<u16> {
 }
 
 /// Parses a response strictly: every record of every section must be present, with no trailing bytes.
-fn read(reply: &[u8], id: u16, name: &str) -> Option<SrvResponse> {
+fn parse(reply: &[u8], id: u16, name: &str, kind: u16) -> Option<DnsResponse> {
     let flags = number(reply, 2)?;
     if number(reply, 0)? != id || flags & 0x8000 == 0 || number(reply, 4)? != 1 {
         return None;
     }
     let (asked, at) = read_name(reply, 12)?;
-    if asked != name || number(reply, at)? != SRV {
+    if asked != name || number(reply, at)? != kind {
         return None;
     }
-    let (mut at, mut targets) = (at + 4, Vec::new());
+    let mut response = DnsResponse { rcode: (flags & 0xf) as u8, truncated: flags & 0x0200 != 0, ..DnsResponse::default() };
+    let mut at = at + 4;
     for section in 0..3 {
         for _ in 0..number(reply, 6 + 2 * section)? {
-            let (_, head) = read_name(reply, at)?;
+            let (owner, head) = read_name(reply, at)?;
             let content = head + 10;
             at = content + usize::from(number(reply, head + 8)?);
-            if section == 0 && number(reply, head)? == SRV {
+            let ttl = u32::from(number(reply, head + 4)?) << 16 | u32::from(number(reply, head + 6)?);
+            if number(reply, head)? == A {
+                response.addresses.push((owner, <[u8; 4]>::try_from(reply.get(content..at)?).ok()?.into(), ttl));
+            } else if section == 0 && number(reply, head)? == SRV {
                 let (target, end) = read_name(reply, content + 6)?;
-                targets.push((target, number(reply, content + 4)?));
+                response.services.push((target, number(reply, content + 4)?, ttl));
                 if end != at {
                     return None;
                 }
             }
         }
     }
-    targets.sort();
-    (at == reply.len()).then_some(SrvResponse { rcode: (flags & 0xf) as u8, truncated: flags & 0x0200 != 0, targets })
+    (at == reply.len()).then_some(response)
 }
 
 /// A name, and the offset after it.
@@ -148,10 +187,14 @@ fn read_name(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SrvResponse, question, read};
+    use super::{SRV, SrvResponse, parse, question};
+
+    fn read(reply: &[u8], id: u16, name: &str) -> Option<SrvResponse> {
+        parse(reply, id, name, SRV).map(SrvResponse::from)
+    }
 
     fn reply() -> Vec<u8> {
-        let mut reply = question(7, "web.service.consul");
+        let mut reply = question(7, "web.service.consul", SRV);
         reply.truncate(reply.len() - 11);
         (reply[2], reply[7], reply[11]) = (0x85, 1, 0);
         reply.extend_from_slice(b"\xc0\x0c\0\x21\0\x01\0\0\0\0\0\x0b\0\x01\0\x01\x23\x28\x02n1\xc0\x10");

@@ -147,6 +147,11 @@ fn remember(panic: &PanicHookInfo<'_>) -> bool {
     run
 }
 
+/// The place and message of a panic that was caught in this thread's run.
+pub fn caught_panic(payload: &(dyn Any + Send)) -> String {
+    PANIC.take().unwrap_or_else(|| message(payload).to_owned())
+}
+
 fn message(payload: &dyn Any) -> &str {
     let text = payload.downcast_ref::<&str>().copied();
     text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("of unknown kind")
@@ -171,7 +176,7 @@ where
         let (footprint, nodes) = world::with(|w| (footprint(w), w.nodes()));
         clear(runtime, nodes);
         drop(world::end());
-        let value = value.map_err(|payload| PANIC.take().unwrap_or_else(|| message(&*payload).to_owned()));
+        let value = value.map_err(|payload| caught_panic(&*payload));
         FinishedRun { value, footprint }
     });
     drop(PANIC.take());

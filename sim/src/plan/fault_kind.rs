@@ -7,7 +7,7 @@ use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use std::ops::Range;
 use std::time::Duration;
 
-/// The values of `--only` and `--without`. Some kinds are patterns of several [`Fault`]s.
+/// The kinds of faults that a seed draws from, as in `--only` and `--without`. Some are patterns of several faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
     /// One host, a random group or one link is partitioned.
@@ -111,6 +111,7 @@ const DOWN: Range<u64> = 100..6_000;
 const SPELL: Range<u64> = 2_000..15_000;
 const MOMENT: Range<u64> = 1..2;
 
+#[doc(hidden)]
 impl FaultKind {
     /// Faults that every cluster sees.
     pub const COMMON: &[FaultKind] = &[

@@ -99,7 +99,7 @@ impl Plan {
     }
 
     /// Two independent lanes of faults with pauses, so that some faults overlap and the cluster sometimes recovers.
-    fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
+    pub fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
         let kinds = if overrides.kinds.is_empty() { generate_kinds(self.seed, profile.kinds) } else { overrides.kinds.to_vec() };
         if kinds.contains(&FaultKind::Clock) && !overrides.without.contains(&FaultKind::Clock) {
             // Up to 1 % fast or slow: inside the 5 % that leases allow for.

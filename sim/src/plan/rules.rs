@@ -51,7 +51,9 @@ pub(super) fn scheduled_fault(plan: &Plan, profile: &FaultProfile, scheduled_fau
     if (scheduled_fault.fault.removes_voter() || matches!(scheduled_fault.fault, Fault::Crowd(..))) && profile.jobs != ["user"] {
         return Err(format!("{:?} needs the scenario chaos or turnover: {} cannot check it", scheduled_fault.fault.word(), plan.scenario));
     }
-    among("agents", &scheduled_fault.fault.named_hosts(), &plan.agents())?;
+    // The library's programs are written in Rust, and faults strike their hosts too.
+    let (what, targets) = if profile.jobs == ["rust"] { ("machines", machines(plan)) } else { ("agents", plan.agents()) };
+    among(what, &scheduled_fault.fault.named_hosts(), &targets)?;
     within("the end of the fault", scheduled_fault.at + scheduled_fault.lasts, Duration::ZERO..=plan.storm).map_err(longer_storm)?;
     match scheduled_fault.fault {
         Fault::Loss(ppm) | Fault::Duplicate(ppm) | Fault::Reorder(ppm) | Fault::Echo(ppm) | Fault::Corrupt(ppm) => {

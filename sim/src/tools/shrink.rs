@@ -44,11 +44,27 @@ pub struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     /// Shrinks until there is no more progress, or `should_continue` returns false.
-    pub fn shrink(mut self) -> Failing {
+    pub fn shrink(self) -> Failing {
+        self.repeat(Self::round)
+    }
+
+    /// Like [`shrink`](Self::shrink), for programs outside the plan, which depend on its hosts, settings and length.
+    pub fn shrink_faults(self) -> Failing {
+        self.repeat(|shrinker| {
+            let at = shrinker.best.at;
+            shrinker.take_first([move |plan: &mut Plan| end_at(plan, at)]);
+            shrinker.thin(|plan| plan.scheduled_faults.len(), |plan, part| drop(plan.scheduled_faults.drain(part)), usize::MAX);
+            shrinker.take_first([|plan: &mut Plan| plan.drifts.clear()]);
+            shrinker.close_gaps();
+            shrinker.shorten_faults();
+        })
+    }
+
+    fn repeat(mut self, round: fn(&mut Self)) -> Failing {
         let timeout = |plan: &Plan| if plan.steps().count() > READABLE { IDLE_ROUNDS_IF_LONG } else { IDLE_ROUNDS };
         while self.idle_rounds < timeout(&self.best.plan) && (self.should_continue)(&self.best.plan) {
             let before = self.best.plan.clone();
-            self.round();
+            round(&mut self);
             self.idle_rounds = if self.best.plan == before { self.idle_rounds + 1 } else { 0 };
         }
         self.best
@@ -82,6 +98,10 @@ impl Shrinker<'_> {
         self.take_first([|plan: &mut Plan| plan.settings.clear()]);
         self.take_first([|plan: &mut Plan| plan.agent_settings.clear()]);
         self.take_first([one_user_machine]);
+        self.shorten_faults();
+    }
+
+    fn shorten_faults(&mut self) {
         for number in 0..self.best.plan.scheduled_faults.len() {
             let shorter = |by: u128| {
                 move |plan: &mut Plan| {
@@ -125,8 +145,11 @@ impl Shrinker<'_> {
         let changed = |(number, change): (usize, C)| {
             let mut plan = self.best.plan.clone();
             change(&mut plan);
-            fit_storm(&mut plan);
-            let is_sound = plan != self.best.plan && Plan::parse(&plan.to_string(), lookup).is_ok();
+            let is_of_scenario = Scenario::find(plan.scenario).is_ok();
+            if is_of_scenario {
+                fit_storm(&mut plan);
+            }
+            let is_sound = plan != self.best.plan && (!is_of_scenario || Plan::parse(&plan.to_string(), lookup).is_ok());
             is_sound.then(|| (number, Plan { seed: plan.seed.wrapping_add(self.idle_rounds), ..plan }))
         };
         let plans: Vec<(usize, Plan)> =

@@ -16,6 +16,8 @@ pub enum Topic {
     Vote,
     /// A client's request has finished. Only recorded on demand.
     Request,
+    /// A user's program logs a line.
+    Log,
 }
 
 /// One line of the journal.

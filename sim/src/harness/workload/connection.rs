@@ -54,6 +54,7 @@ pub enum NoReply {
 /// A connection to an agent, opened on demand.
 pub struct Connection {
     to: HostId,
+    port: u16,
     open: Option<SendRequest<Full<Bytes>>>,
 }
 
@@ -93,7 +94,12 @@ impl ResponseStream {
 impl Connection {
     /// Does not connect until the first request.
     pub fn new(to: HostId) -> Connection {
-        Connection { to, open: None }
+        Connection::to_port(to, HTTP_PORT)
+    }
+
+    /// Like [`new`](Self::new), to any HTTP server.
+    pub fn to_port(to: HostId, port: u16) -> Connection {
+        Connection { to, port, open: None }
     }
 
     /// Switches to `agent`. Keeps the connection if it is the same one.
@@ -111,11 +117,23 @@ impl Connection {
     /// Sends a request. `timeout` applies to connecting and again to the response. Closes the connection if none
     /// arrives.
     pub async fn ask(&mut self, method: Method, path: &str, body: Bytes, timeout: Duration) -> Result<Reply, NoReply> {
+        self.ask_with(method, path, HeaderMap::new(), body, timeout).await
+    }
+
+    /// [`ask`](Self::ask) with request headers.
+    pub async fn ask_with(
+        &mut self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, NoReply> {
         let sent = now();
         runtime::timeout::<Sim, _>(timeout, self.connect()).await.map_err(|_| NoReply::NotSent)??;
         let text = format!("{method} {path}");
         world::record(Entry::with("http.request", u64::from(self.to.0), body.len() as u64, text.as_bytes()));
-        let answered = runtime::timeout::<Sim, _>(timeout, self.exchange(method, path, body.clone())).await.ok().flatten();
+        let answered = runtime::timeout::<Sim, _>(timeout, self.exchange(method, path, headers, body.clone())).await.ok().flatten();
         if world::with(|w| w.journals_requests || w.timeline.is_some()) {
             let answer = answered.as_ref().map_or_else(|| "no answer".to_owned(), Reply::in_short);
             let took = (now() - sent) / 1_000_000;
@@ -156,23 +174,25 @@ impl Connection {
         Ok(ResponseStream { to, status: head.status.as_u16(), headers: head.headers, body, _connection: connection })
     }
 
-    async fn connect(&mut self) -> Result<(), NoReply> {
+    /// Connects, unless the connection is open.
+    pub async fn connect(&mut self) -> Result<(), NoReply> {
         if self.open.as_ref().is_some_and(|http| !http.is_closed()) {
             return Ok(());
         }
         self.open = None;
-        let stream = Sim::tcp_connect(self.to.addr(HTTP_PORT)).await.map_err(|_| NoReply::NotSent)?;
+        let stream = Sim::tcp_connect(self.to.addr(self.port)).await.map_err(|_| NoReply::NotSent)?;
         let (http, connection) = handshake(TokioIo::new(stream)).await.map_err(|_| NoReply::NotSent)?;
         drop(Sim::spawn(async move { drop(connection.await) }));
         self.open = Some(http);
         Ok(())
     }
 
-    async fn exchange(&mut self, method: Method, path: &str, body: Bytes) -> Option<Reply> {
+    async fn exchange(&mut self, method: Method, path: &str, headers: HeaderMap, body: Bytes) -> Option<Reply> {
         let http = self.open.as_mut()?;
         http.ready().await.ok()?;
-        let host = self.to.addr(HTTP_PORT).to_string();
-        let request = user_request().method(method).uri(path).header("host", host).body(Full::new(body)).ok()?;
+        let host = self.to.addr(self.port).to_string();
+        let mut request = user_request().method(method).uri(path).header("host", host).body(Full::new(body)).ok()?;
+        request.headers_mut().extend(headers);
         let answer = http.send_request(request).await.ok()?;
         let (status, headers) = (answer.status().as_u16(), answer.headers().clone());
         let body = answer.into_body().collect().await.ok()?.to_bytes();

@@ -34,6 +34,13 @@ impl<T: Send + 'static> JoinHandle<T> {
     pub fn spawn_on(node: &madsim::runtime::NodeHandle, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
         JoinHandle(node.spawn(metered(Box::pin(task))))
     }
+}
+
+impl<T: 'static> JoinHandle<T> {
+    /// Like [`spawn`](Self::spawn), for a task that is not `Send`. It is not metered.
+    pub fn spawn_local(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+        JoinHandle(madsim::task::spawn_local(Box::pin(task) as Pin<Box<dyn Future<Output = T>>>))
+    }
 
     /// Cancels the task at its next await.
     pub fn abort(&self) {
