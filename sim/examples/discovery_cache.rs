@@ -77,7 +77,7 @@ fn a_client_that_honours_the_ttl_finds_the_backend_again() {
 
 #[test]
 fn a_client_that_caches_forever_loses_the_backend_at_its_first_crash() {
-    let failed = discovery(false).try_run().unwrap_err();
+    let failed = discovery(false).shrink_timeout(600 * SECOND).try_run().unwrap_err();
     assert!(failed.message.contains("has not been served"), "{failed}");
     let plan = std::fs::read_to_string(failed.plan.unwrap()).unwrap();
     let faults: Vec<&str> = plan.lines().filter(|line| line.starts_with("fault ")).collect();

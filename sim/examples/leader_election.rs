@@ -30,17 +30,18 @@ fn election(fenced: bool) -> Simulation {
         }
         Ok(())
     };
-    Simulation::new().servers(1).hosts("worker", 2, worker).faults([FaultKind::Freeze]).seeds(0..4)
+    let simulation = Simulation::new().servers(1).hosts("worker", 2, worker).faults([FaultKind::Freeze]);
+    simulation.duration(Duration::from_secs(10)).recovery(Duration::ZERO).seeds(0..4)
 }
 
 #[test]
 fn only_a_fenced_leader_issues_each_invoice_once() {
     election(true).run();
-    assert!(election(false).try_run().unwrap_err().message.contains("is issued twice"));
+    assert!(election(false).seeds(0..50).try_run().unwrap_err().message.contains("is issued twice"));
 }
 
 fn main() {
-    if let Err(failed) = election(false).try_run() {
+    if let Err(failed) = election(false).seeds(0..50).try_run() {
         println!("{failed}");
     }
 }

@@ -102,8 +102,7 @@ pub fn write_page(run: &Report, names: &BTreeMap<HostId, String>, path: &Path) -
     let text = format!("The run {}\n{}", verdict(run), causes(run, names));
     let page = timeline::page(run.footprint.timeline.as_ref(), &run.footprint.injected, title, text, run.main_violation());
     let mut page = page.expect("the run has recorded its timeline");
-    let logs =
-        run.footprint.journal.iter().filter(|entry| entry.topic == Topic::Log).map(|entry| (entry.at, &entry.text, Shade::Answered));
+    let logs = run.footprint.journal.iter().filter(|entry| entry.topic == Topic::Log).map(|entry| (entry.at, &entry.text, Shade::Answered));
     let failure = run.main_violation().map(|violation| (violation.at, &violation.message, Shade::Violation));
     for (at, text, shade) in logs.chain(failure) {
         if let Some((host, text)) = text.split_once(": ").filter(|(host, _)| names.values().any(|name| name == host)) {
