@@ -2,7 +2,8 @@
 
 use crate::Table;
 use crate::history::{Action, Found, History, Nanos, Operation, Outcome, SessionRules, Verb};
-use crate::store::{ABSENT, ANY, Cell, Effect, NAMELESS, NOBODY};
+use crate::store::{ABSENT, ANY, Appends, Cell, Effect, NAMELESS, NOBODY};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Whether and when a step must be linearized.
@@ -58,6 +59,8 @@ pub struct Problem {
     pub has_sessions: bool,
     /// The cell that each value belongs to, by the value's number.
     pub cell_of: Vec<u32>,
+    /// What appending does to the values that matter.
+    pub appends: Arc<Appends>,
     /// The distinct conditions and effects, which steps refer to by index.
     pub deeds: Vec<Deed>,
     /// The steps by the time of their response; those without one by the time of their request.
@@ -158,6 +161,10 @@ struct Compiler<'a> {
     problem: Problem,
     cells: Table<Subject<'a>, u32>,
     values: Table<(u32, &'a str), Value>,
+    /// The position in [`Problem::appends`] of each suffix of a cell.
+    suffixes: Table<(u32, &'a str), u32>,
+    /// The values that operations read or compare, in the order of their numbers.
+    texts: Vec<(u32, &'a str)>,
     /// The value that each version of a cell was read with.
     versions: Table<(u32, u64), u32>,
     /// The rules of each session, and the keys that it tried to lock.
@@ -170,6 +177,7 @@ impl<'a> Compiler<'a> {
         let operations = || sources.iter().map(|at| (*at, &history.operations[*at]));
         self.problem.cell_of = vec![0; NAMELESS as usize + 1];
         operations().for_each(|(_, operation)| self.learn(operation));
+        self.learn_appends(operations().flat_map(|(_, operation)| operation.appends()));
         for (key, value) in operations().filter(|(_, it)| !it.is_refused()).flat_map(|(_, it)| it.puts()) {
             let cell = self.cell(Subject::Key(key));
             self.values.entry((cell, value)).and_modify(|value| value.writers += 1);
@@ -216,16 +224,51 @@ impl<'a> Compiler<'a> {
         }
     }
 
+    /// Names every value from which appends lead to one that is read. All other values are alike, so the search does
+    /// not tell apart the `n!` orders of `n` appends that nobody observes.
+    fn learn_appends(&mut self, all: impl Iterator<Item = (&'a Arc<str>, &'a Arc<str>)>) {
+        // For each cell, the number of appends and the lengths of their suffixes.
+        let mut cells: BTreeMap<u32, (usize, BTreeSet<usize>)> = BTreeMap::new();
+        for (key, suffix) in all {
+            let (cell, next) = (self.cell(Subject::Key(key)), self.suffixes.len() as u32);
+            self.suffixes.entry((cell, suffix)).or_insert(next);
+            let (count, lengths) = cells.entry(cell).or_default();
+            *count += 1;
+            lengths.insert(suffix.len());
+        }
+        let mut appends = vec![Vec::new(); self.suffixes.len()];
+        let mut waiting: VecDeque<_> = self.texts.iter().filter_map(|(cell, text)| Some((*cell, *text, cells.get(cell)?.0))).collect();
+        while let Some((cell, text, appends_left)) = waiting.pop_front() {
+            for length in cells[&cell].1.range(..=text.len()).filter(|_| appends_left > 0) {
+                let Some((prefix, suffix)) = text.split_at_checked(text.len() - length) else { continue };
+                let Some(suffix) = self.suffixes.get(&(cell, suffix)).copied() else { continue };
+                waiting.extend((!self.values.contains_key(&(cell, prefix))).then_some((cell, prefix, appends_left - 1)));
+                let (before, after) = (self.value(cell, prefix).number, self.value(cell, text));
+                after.writers += 1;
+                appends[suffix as usize].push((before, after.number));
+                appends[suffix as usize].extend(prefix.is_empty().then_some((ABSENT, after.number)));
+            }
+        }
+        appends.iter_mut().for_each(|pairs| pairs.sort_unstable());
+        self.problem.appends = Arc::new(appends);
+    }
+
+    fn value(&mut self, cell: u32, text: &'a str) -> &mut Value {
+        self.values.entry((cell, text)).or_insert_with(|| {
+            self.problem.cell_of.push(cell);
+            self.texts.push((cell, text));
+            Value { number: self.problem.cell_of.len() as u32 - 1, writers: 0, version: Some(0) }
+        })
+    }
+
     fn name(&mut self, key: &'a Arc<str>, text: &'a str, version: u64) {
         let cell = self.cell(Subject::Key(key));
-        let value = self.values.entry((cell, text)).or_insert_with(|| {
-            self.problem.cell_of.push(cell);
-            Value { number: self.problem.cell_of.len() as u32 - 1, writers: 0, version: Some(0) }
-        });
+        let value = self.value(cell, text);
         if version != 0 {
             value.version = value.version.filter(|known| *known == 0 || *known == version).map(|_| version);
-            let owner = self.versions.entry((cell, version)).or_insert(value.number);
-            *owner = if *owner == value.number { *owner } else { ANY };
+            let number = value.number;
+            let owner = self.versions.entry((cell, version)).or_insert(number);
+            *owner = if *owner == number { *owner } else { ANY };
         }
     }
 
@@ -272,6 +315,7 @@ impl<'a> Compiler<'a> {
         let cell = self.cell(if is_of_session { Subject::Session(key) } else { Subject::Key(key) });
         let effect = match verb {
             Verb::Put(value) => self.write(cell, value),
+            Verb::Append(suffix) => Effect::Append(self.suffixes[&(cell, &**suffix)]),
             Verb::Delete => Effect::Delete,
             Verb::Read(found) => self.shows(cell, found.as_ref()),
             Verb::ReadHolder(id) => Effect::HeldBy(id.as_ref().map_or(NOBODY, |id| self.cell(Subject::Session(id)))),

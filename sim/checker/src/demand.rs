@@ -2,8 +2,10 @@
 //!
 //! If each value is written once, this prunes most of the search.
 
-use crate::compile::{Need, Problem, Step};
-use crate::store::{ANY, Store, is_named};
+use crate::compile::{Deed, Need, Problem, Step};
+use crate::search::Start;
+use crate::store::{ANY, Effect, Store, is_named};
+use std::collections::BTreeMap;
 
 /// How many unplaced steps read and write each value.
 #[derive(Debug)]
@@ -12,12 +14,16 @@ pub struct Demand {
     counts: Vec<(i32, i32)>,
     /// For each cell, how many of its values have readers and no writer.
     orphans: Vec<i32>,
+    /// The values that a deed has to append to. It counts as their reader.
+    extended: BTreeMap<u32, Vec<u32>>,
 }
 
 impl Demand {
     /// Counts these steps, all unplaced.
-    pub fn new(problem: &Problem, steps: &[Step]) -> Demand {
-        let mut demand = Demand { counts: vec![(0, 0); problem.cell_of.len()], orphans: vec![0; problem.start.len()] };
+    pub fn new(problem: &Problem, steps: &[Step], start: Start) -> Demand {
+        // From an unknown state, a value may be read that none of the steps produces.
+        let extended = if start == Start::Empty && !problem.appends.is_empty() { extended(problem, steps) } else { BTreeMap::new() };
+        let mut demand = Demand { counts: vec![(0, 0); problem.cell_of.len()], orphans: vec![0; problem.start.len()], extended };
         steps.iter().for_each(|step| demand.count(problem, step, 1));
         demand
     }
@@ -25,25 +31,62 @@ impl Demand {
     /// A step was placed (-1) or unplaced (1).
     pub fn count(&mut self, problem: &Problem, step: &Step, change: i32) {
         let deed = problem.deed(step);
-        for (cell, effect) in deed.effects.iter().filter(|_| !deed.is_refused) {
-            let needed = effect.needs().filter(|_| step.need == Need::Required);
-            let Some(value) = needed.or(effect.provides()) else { continue };
-            self.orphans[*cell as usize] -= self.orphaned(value);
-            let (readers, writers) = &mut self.counts[value as usize];
-            *if needed.is_some() { readers } else { writers } += change;
-            self.orphans[*cell as usize] += self.orphaned(value);
+        let Demand { counts, orphans, extended } = self;
+        let mut add = |value: u32, (readers, writers): (i32, i32)| {
+            let (orphans, counts) = (&mut orphans[problem.cell_of[value as usize] as usize], &mut counts[value as usize]);
+            *orphans -= i32::from(is_orphan(*counts));
+            *counts = (counts.0 + readers, counts.1 + writers);
+            *orphans += i32::from(is_orphan(*counts));
+        };
+        for (_, effect) in deed.effects.iter().filter(|_| !deed.is_refused) {
+            match effect.needs().filter(|_| step.need == Need::Required) {
+                Some(value) => add(value, (change, 0)),
+                None => effect.provides(&problem.appends).for_each(|value| add(value, (0, change))),
+            }
         }
+        extended.get(&step.deed).into_iter().flatten().for_each(|value| add(*value, (change, 0)));
     }
 
-    /// Whether a change since `mark` destroyed a value that a reader still needs.
-    pub fn is_hopeless(&self, store: &Store, mark: usize) -> bool {
-        store.changed(mark).any(|cell| {
-            let value = store.cells()[cell as usize].value;
-            value != ANY && self.orphans[cell as usize] > self.orphaned(value)
+    /// Whether a reader needs a value that is lost, in a cell of the `deed` that was just placed.
+    pub fn is_hopeless(&self, store: &Store, deed: &Deed) -> bool {
+        deed.effects.iter().any(|(cell, _)| {
+            let value = store.cells()[*cell as usize].value;
+            value != ANY && self.orphans[*cell as usize] > self.orphaned(value)
         })
     }
 
     fn orphaned(&self, value: u32) -> i32 {
-        i32::from(is_named(value) && matches!(self.counts[value as usize], (1.., 0)))
+        i32::from(is_named(value) && is_orphan(self.counts[value as usize]))
     }
+}
+
+fn is_orphan((readers, writers): (i32, i32)) -> bool {
+    readers > 0 && writers == 0
+}
+
+/// If one append is the only source of a value that is read, then it needs the value before it, and so on. That gives
+/// the order of all appends that a read shows.
+fn extended(problem: &Problem, steps: &[Step]) -> BTreeMap<u32, Vec<u32>> {
+    // For each value: the number of its sources, and the deed and the previous value of one that appends.
+    let mut sources = vec![(0usize, None); problem.cell_of.len()];
+    let mut needed = Vec::new();
+    for step in steps.iter().filter(|step| !problem.deed(step).is_refused) {
+        for (_, effect) in &problem.deed(step).effects {
+            needed.extend(effect.needs().filter(|_| step.need == Need::Required));
+            effect.provides(&problem.appends).for_each(|value| sources[value as usize].0 += 1);
+            if let Effect::Append(suffix) = effect {
+                problem.appends[*suffix as usize]
+                    .iter()
+                    .for_each(|(before, after)| sources[*after as usize].1 = Some((step.deed, *before)));
+            }
+        }
+    }
+    let mut extended: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+    while let Some(value) = needed.pop() {
+        if let (1, Some((deed, before))) = std::mem::take(&mut sources[value as usize]) {
+            extended.entry(deed).or_default().push(before);
+            needed.push(before);
+        }
+    }
+    extended
 }

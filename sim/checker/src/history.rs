@@ -77,6 +77,8 @@ pub struct Clause {
 pub enum Verb {
     /// Writes a value. A lock on the key is kept.
     Put(Arc<str>),
+    /// Adds to the end of the value. A key that does not exist is created.
+    Append(Arc<str>),
     /// Removes the key, and with it its lock.
     Delete,
     /// Returned this entry; `None` if the key was absent.
@@ -225,6 +227,11 @@ impl Operation {
         let clauses = self.action.clauses().iter();
         let put = clauses.filter_map(|clause| if let Verb::Put(value) = &clause.verb { Some((&clause.key, value)) } else { None });
         self.action.value().map(|value| (&self.key, value)).into_iter().chain(put)
+    }
+
+    /// The keys that it appends to if it succeeds, each with the appended text.
+    pub fn appends(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
+        self.action.clauses().iter().filter_map(|it| if let Verb::Append(suffix) = &it.verb { Some((&it.key, suffix)) } else { None })
     }
 
     /// Whether the response reported a failed condition, so that it had no effect.

@@ -1,6 +1,5 @@
 //! A counterexample as text: a lane for each client, time from left to right.
 
-use crate::counterexample::Counterexample;
 use crate::history::{Action, Clause, Clock, Found, Mode, Nanos, Operation, Outcome, Verb};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -28,11 +27,19 @@ pub fn label(operation: &Operation) -> String {
     printable(&text)
 }
 
-/// Escapes and truncates a text for display in a terminal.
+/// Escapes a text for display in a terminal. Of a long one it keeps both ends.
 pub fn printable(text: &str) -> String {
-    const MAX_LEN: usize = 200;
-    let shown: String = text.chars().take(MAX_LEN).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect();
-    if text.chars().nth(MAX_LEN).is_some() { shown + "..." } else { shown }
+    const KEPT: usize = 100;
+    let (length, shown) = (text.chars().count(), text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }));
+    if length <= 2 * KEPT {
+        return shown.collect();
+    }
+    shown.clone().take(KEPT).chain("...".chars()).chain(shown.skip(length - KEPT)).collect()
+}
+
+/// A number with its noun: `1 key`, `2 keys`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn entry(found: Option<&Found>) -> String {
@@ -47,6 +54,7 @@ fn transaction(clauses: &[Clause]) -> String {
     let or = |text: &Option<Arc<str>>, none: &str| text.as_deref().unwrap_or(none).to_owned();
     let words = |Clause { key, verb }: &Clause| match verb {
         Verb::Put(value) => format!("put {key}={value}"),
+        Verb::Append(suffix) => format!("append {suffix} to {key}"),
         Verb::Delete => format!("delete {key}"),
         Verb::Read(found) => format!("get {key}: {}", entry(found.as_ref())),
         Verb::ReadHolder(session) => format!("held by {}", or(session, "nobody")),
@@ -74,50 +82,74 @@ pub fn letter(part: usize) -> String {
 const COLUMN: usize = 4;
 /// Larger counterexamples are listed without a timeline.
 const DRAWN: usize = 20;
-/// Only the last this many operations are listed.
-const LISTED: usize = 100;
+/// Of a longer order only the end is listed, and as many of the operations that are not in it.
+const LISTED: usize = 40;
 
-/// The counterexample as text.
-pub fn render(counterexample: &Counterexample) -> String {
-    let Counterexample { key, parts, useless, longest, stuck, clock } = counterexample;
-    let mut out = format!("key {}: no order of these {} operations explains every answer\n", printable(key), parts.len());
-    let clients: BTreeSet<u32> = parts.iter().filter(|_| parts.len() <= DRAWN).map(|part| part.operation.client).collect();
-    for client in clients {
-        let _ = writeln!(out, "  client {client:<4} {}", lane(counterexample, client).trim_end());
+/// One operation of a [`Listing`].
+pub struct Row<'a> {
+    /// `None` for an initial value.
+    pub client: Option<u32>,
+    /// The node that received the request; empty if unknown.
+    pub asked: &'a str,
+    pub words: String,
+    pub invoked: Nanos,
+    pub returned: Option<Nanos>,
+}
+
+/// Operations without a legal order.
+pub struct Listing<'a> {
+    /// Sorted by invocation.
+    pub rows: Vec<Row<'a>>,
+    /// The longest legal order, as positions in `rows`.
+    pub longest: &'a [usize],
+    /// The row that has no place after it.
+    pub stuck: usize,
+    /// A line before the conclusion.
+    pub remark: Option<String>,
+}
+
+impl Listing<'_> {
+    /// The text. Every operation that its conclusion names is listed.
+    pub fn render(&self, moment: impl Fn(Nanos) -> String) -> String {
+        let (earlier, order) = self.longest.split_at(self.longest.len().saturating_sub(LISTED));
+        let placed: BTreeSet<&usize> = self.longest.iter().collect();
+        let others = (0..self.rows.len()).rev().filter(|at| !placed.contains(at)).take(LISTED);
+        let listed: BTreeSet<usize> = others.chain(order.iter().copied()).chain([self.stuck]).collect();
+        let rows: Vec<&Row<'_>> = listed.iter().map(|at| &self.rows[*at]).collect();
+        let mut out = String::new();
+        if rows.len() < self.rows.len() {
+            let _ = writeln!(out, "  only the {} nearest to the violation are listed", rows.len());
+        }
+        for client in rows.iter().filter(|_| rows.len() <= DRAWN).filter_map(|row| row.client).collect::<BTreeSet<u32>>() {
+            let _ = writeln!(out, "  client {client:<4} {}", lane(&rows, client).trim_end());
+        }
+        for (at, row) in rows.iter().enumerate() {
+            let until = row.returned.map_or_else(String::new, |at| format!(" {}", moment(at)));
+            let asked = if row.asked.is_empty() { String::new() } else { format!(" at {}", printable(row.asked)) };
+            let place = row.client.map(|client| format!("client {client}{asked}, {} ..{until}", moment(row.invoked)));
+            let _ = writeln!(out, "  {:>2}  {:<34} {}", letter(at), row.words, place.as_deref().unwrap_or("before all others"));
+        }
+        out.extend(self.remark.iter().map(|remark| format!("  {remark}\n")));
+        let name = |at: &usize| letter(listed.range(..*at).count());
+        let order = if order.is_empty() { "empty".to_owned() } else { order.iter().map(name).collect::<Vec<_>>().join(", ") };
+        let after = if earlier.is_empty() { String::new() } else { format!("after {}, ", counted(earlier.len(), "earlier operation")) };
+        let (stuck, words) = (name(&self.stuck), &self.rows[self.stuck].words);
+        let _ = writeln!(out, "  {after}the longest legal order is {order}; then {stuck} has no place: {words}");
+        out
     }
-    for (at, part) in parts.iter().enumerate().skip(parts.len().saturating_sub(LISTED)) {
-        let Operation { client, asked, invoked, .. } = &part.operation;
-        let until = part.operation.returned().map_or_else(String::new, |at| format!(" {}", moment(at, *clock)));
-        let asked = if asked.is_empty() { String::new() } else { format!(" at {}", printable(asked)) };
-        let _ = writeln!(
-            out,
-            "  {:>2}  {:<34} client {client}{asked}, {} ..{until}",
-            letter(at),
-            label(&part.operation),
-            moment(*invoked, *clock)
-        );
-    }
-    if *useless > 0 {
-        let _ = writeln!(out, "  other writes that could come in between do not help ({useless})");
-    }
-    let order: Vec<String> = longest.iter().skip(longest.len().saturating_sub(LISTED)).map(|part| letter(*part)).collect();
-    let order = if order.is_empty() { "empty".to_owned() } else { order.join(", ") };
-    let _ =
-        writeln!(out, "  the longest legal order is {order}; then {} has no place: {}", letter(*stuck), label(&parts[*stuck].operation));
-    out
 }
 
 /// A lane shows the order of invocations and responses, not durations.
-fn lane(counterexample: &Counterexample, client: u32) -> String {
-    let times = counterexample.parts.iter().flat_map(|part| [Some(part.operation.invoked), part.operation.returned()]).flatten();
+fn lane(rows: &[&Row<'_>], client: u32) -> String {
+    let times = rows.iter().filter(|row| row.client.is_some()).flat_map(|row| [Some(row.invoked), row.returned]).flatten();
     let columns: BTreeMap<Nanos, usize> = times.collect::<BTreeSet<_>>().into_iter().zip(0..).collect();
     let mut cells = vec![' '; (columns.len() + 2) * COLUMN];
-    for (at, part) in counterexample.parts.iter().enumerate().filter(|(_, part)| part.operation.client == client) {
-        let from = columns[&part.operation.invoked] * COLUMN;
-        let until = part.operation.returned().map_or(cells.len() - 1, |at| columns[&at] * COLUMN + COLUMN - 2);
+    for (at, row) in rows.iter().enumerate().filter(|(_, row)| row.client == Some(client)) {
+        let from = columns[&row.invoked] * COLUMN;
+        let until = row.returned.map_or(cells.len() - 1, |at| columns[&at] * COLUMN + COLUMN - 2);
         cells[from..until].fill('-');
         cells[from] = '|';
-        cells[until] = if part.operation.returned().is_some() { '|' } else { '>' };
+        cells[until] = if row.returned.is_some() { '|' } else { '>' };
         for (cell, character) in cells[from + 1..until].iter_mut().zip(letter(at).chars()) {
             *cell = character;
         }
@@ -126,8 +158,9 @@ fn lane(counterexample: &Counterexample, client: u32) -> String {
 }
 
 /// Seconds with microseconds, or a position in the file.
-fn moment(at: Nanos, clock: Clock) -> String {
+pub fn moment(at: Nanos, clock: Clock) -> String {
     match clock {
+        Clock::Time if (1..10_000).contains(&at) => format!("{at}ns"),
         Clock::Time => format!("{}.{:06}s", at / 1_000_000_000, at / 1_000 % 1_000_000),
         Clock::Lines => format!("line {at}"),
         Clock::Entries => format!("entry {at}"),

@@ -1,4 +1,7 @@
-//! A linearizability checker: two independent checks of one [`History`], and a short counterexample if it fails.
+//! A linearizability checker. [`model`] checks calls against a model of your own: a state and a step function.
+//!
+//! The model of a key-value store with transactions, locks and sessions is built in. It has two independent checks of
+//! one [`History`], and a short counterexample if it fails. A [`Recording`] reads one from a file.
 //!
 //! - [`witness`] trusts the indexes in the responses: they propose an order, which only needs to be verified, over all
 //!   keys at once and in `O(n log n)`.
@@ -24,7 +27,9 @@ mod counterexample;
 mod demand;
 mod formats;
 mod history;
+mod initial;
 mod lanes;
+pub mod model;
 #[cfg(test)]
 mod oracle;
 pub mod page;
@@ -45,8 +50,16 @@ pub mod witness;
 pub use counterexample::{Counterexample, Part};
 pub use formats::{FailedCas, FaultSpan, FileError, LineError, Recording, read_lines, write_lines};
 pub use history::{Action, Clause, Clock, Found, Headers, History, Index, Mode, Nanos, Operation, Outcome, SessionRules, Verb};
+pub use initial::{InitialError, InitialValues};
+pub use lanes::counted;
 pub use report::{Report, Verdict, check, check_apart_from_indexes};
+pub use stale::Staleness;
 
 /// For lookups only: nothing may depend on its iteration order.
 #[expect(clippy::disallowed_types, reason = "its hasher has a fixed seed, and a tree is five times slower for a million values")]
 type Table<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
+
+/// Runs the example of the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/checker.md")]
+struct Manual;

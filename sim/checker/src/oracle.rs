@@ -30,6 +30,10 @@ impl Plain {
                     let create = entry.map_or(index, |it| it.create);
                     next.entries.insert(key.clone(), Found { value: value.clone(), modify: index, create });
                 }
+                Verb::Append(suffix) => {
+                    let (before, create) = entry.map_or(("".into(), index), |it| (it.value, it.create));
+                    next.entries.insert(key.clone(), Found { value: format!("{before}{suffix}").into(), modify: index, create });
+                }
                 Verb::Delete => drop((next.entries.remove(key), next.holders.remove(key))),
                 Verb::Read(found) => *found = entry,
                 Verb::ReadHolder(session) => *session = holder,
@@ -99,13 +103,14 @@ pub fn asks<T: std::fmt::Debug>(what: impl Strategy<Value = T>, most: usize) -> 
 }
 
 /// Transactions on `keys` keys with few, repeated values; with `locks` also on two sessions.
-pub fn transaction(keys: usize, locks: bool) -> impl Strategy<Value = Vec<Clause>> {
+pub fn transaction(keys: usize, locks: bool, appends: bool) -> impl Strategy<Value = Vec<Clause>> {
     let value = || (0..3u8).prop_map(|n| Arc::<str>::from(n.to_string()));
     let session = || prop_oneof![Just(Arc::<str>::from("s")), Just(DELETING.into())];
     let plain = prop_oneof![
         3 => value().prop_map(|it| vec![Verb::Put(it)]),
         4 => Just(vec![Verb::Read(None)]),
         1 => Just(vec![Verb::Delete]),
+        if appends { 5 } else { 0 } => prop_oneof![5 => value(), 1 => Just("01".into()), 1 => Just("".into())].prop_map(|it| vec![Verb::Append(it)]),
         3 => (proptest::option::of(value()), value()).prop_map(|(from, to)| vec![Verb::CheckValue(from), Verb::Put(to)]),
     ];
     let locking = prop_oneof![

@@ -3,6 +3,7 @@
 use crate::compile::{is_judged, problems};
 use crate::counterexample::{Counterexample, explain};
 use crate::history::History;
+use crate::lanes::{counted, printable};
 use crate::rounds::{Budget, search_fairly};
 use crate::witness::{self, Broken, Log};
 use std::fmt;
@@ -15,8 +16,18 @@ pub enum Verdict {
     Linearizable,
     /// There is a counterexample.
     Illegal,
-    /// The budget ran out before the search decided.
+    /// Undecided: the budget ran out before the search ended.
     Unknown,
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Verdict::Linearizable => "linearizable",
+            Verdict::Illegal => "NOT linearizable",
+            Verdict::Unknown => "unknown: the budget was spent",
+        })
+    }
 }
 
 /// The verdict on one history, with its evidence.
@@ -105,18 +116,15 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = match self.verdict() {
-            Verdict::Linearizable => "linearizable",
-            Verdict::Illegal => "NOT linearizable",
-            Verdict::Unknown => "unknown: the budget was spent",
-        };
-        writeln!(f, "{verdict}: {} operations on {} keys, {} search steps", self.operations, self.keys, self.steps)?;
+        let verdict = self.verdict();
+        let (operations, keys) = (counted(self.operations, "operation"), counted(self.keys, "key"));
+        writeln!(f, "{verdict}: {operations} on {keys}, {}", counted(self.steps as usize, "search step"))?;
         writeln!(f, "{}", self.in_plain_words())?;
         if let Some(broken) = &self.broken {
             writeln!(f, "{broken}")?;
         }
         for key in &self.undecided {
-            writeln!(f, "undecided: key {key}")?;
+            writeln!(f, "undecided: key {}", printable(key))?;
         }
         match &self.counterexample {
             Some(counterexample) => counterexample.fmt(f),

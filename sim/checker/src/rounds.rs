@@ -43,7 +43,7 @@ pub(crate) struct Outcomes {
     pub spent: u64,
 }
 
-const FIRST_PORTION: u64 = 1_024;
+pub(crate) const FIRST_PORTION: u64 = 1_024;
 
 /// Searches all problems until one is illegal, all are decided, or the budget is spent.
 pub(crate) fn search_fairly(problems: &[Problem], budget: Budget) -> Outcomes {

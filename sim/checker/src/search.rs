@@ -40,10 +40,10 @@ pub enum Start {
     Unknown,
 }
 
-/// The longest prefix found before backtracking.
+/// The legal prefix that reaches furthest in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deepest {
-    /// The steps placed, in order.
+    /// The steps that took effect, in order.
     pub placed: Vec<u32>,
     /// The step that returned before it could be placed.
     pub stuck: u32,
@@ -102,6 +102,8 @@ pub struct Search<'a, S> {
     progress: Progress,
     furthest: Nanos,
     deepest: Option<Deepest>,
+    /// When the step that is stuck in `deepest` returned, and a count that grows with each required step placed.
+    depth: Option<(Nanos, usize)>,
 }
 
 impl<'a, S: Seen> Search<'a, S> {
@@ -117,8 +119,8 @@ impl<'a, S: Seen> Search<'a, S> {
             previous: vec![END; nodes],
             queues: Vec::new(),
             cursor: Cursor::Spent,
-            store: Store::new(cells),
-            demand: Some(Demand::new(problem, &steps)),
+            store: Store::new(cells, problem.appends.clone()),
+            demand: Some(Demand::new(problem, &steps, start)),
             stack: Vec::new(),
             placed: 0,
             required_left,
@@ -127,6 +129,7 @@ impl<'a, S: Seen> Search<'a, S> {
             progress: if required_left == 0 { Progress::Linearizable } else { Progress::Going },
             furthest: 0,
             deepest: None,
+            depth: None,
             steps,
         };
         search.link();
@@ -178,7 +181,7 @@ impl<'a, S: Seen> Search<'a, S> {
 
     /// The longest order found, if [`Self::explaining`] enabled recording it.
     pub fn deepest(&self) -> Option<&Deepest> {
-        self.deepest.as_ref()
+        self.deepest.as_ref().filter(|_| self.depth.is_some())
     }
 
     fn step(&mut self) {
@@ -236,7 +239,7 @@ impl<'a, S: Seen> Search<'a, S> {
             return self.store.rewind(mark);
         }
         self.place(at, mark);
-        if self.demand.as_ref().is_some_and(|demand| demand.is_hopeless(&self.store, mark)) {
+        if self.demand.as_ref().is_some_and(|demand| demand.is_hopeless(&self.store, self.problem.deed(&step))) {
             return self.take_back();
         }
         self.remember();
@@ -246,8 +249,12 @@ impl<'a, S: Seen> Search<'a, S> {
     fn give_up(&mut self, due: u32) {
         self.cursor = Cursor::Spent;
         self.furthest = self.furthest.max(self.steps[due as usize].returned);
-        if let Some(deepest) = self.deepest.as_mut().filter(|it| self.stack.len() > it.placed.len() || it.placed.is_empty()) {
-            *deepest = Deepest { placed: self.stack.iter().map(|placed| placed.step).collect(), stuck: due };
+        let (due_at, depth) = (self.steps[due as usize].returned, self.steps.len() - self.required_left);
+        let is_deeper = self.steps[due as usize].need == Need::Required && Some((due_at, depth)) > self.depth;
+        if let Some(deepest) = self.deepest.as_mut().filter(|_| is_deeper) {
+            let is_skipped = |it: &Placed| it.resume == Cursor::Spent && self.steps[it.step as usize].need == Need::Possible;
+            *deepest = Deepest { placed: self.stack.iter().filter(|it| !is_skipped(it)).map(|it| it.step).collect(), stuck: due };
+            self.depth = Some((due_at, depth));
         }
         if self.steps[due as usize].need == Need::Possible && self.last_unanswered().is_none() {
             self.place(due, self.store.mark());

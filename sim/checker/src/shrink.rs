@@ -99,7 +99,7 @@ pub fn with_writers(problem: &Problem, kept: &[usize]) -> BTreeSet<usize> {
         for value in problem.deed(reader).effects.iter().filter_map(|(_, effect)| effect.needs()) {
             let provides = |at: &usize| {
                 let deed = problem.deed(&problem.steps[*at]);
-                deed.writes() && deed.effects.iter().any(|(_, effect)| effect.provides() == Some(value))
+                deed.writes() && deed.effects.iter().any(|(_, effect)| effect.provides(&problem.appends).any(|it| it == value))
             };
             // The last writer before the step; otherwise the first writer, which came too late.
             let writer = (0..problem.steps.len()).filter(provides).min_by_key(|at| {

@@ -3,6 +3,8 @@
 //! A version is an opaque token here (Consul's `ModifyIndex`), compared for equality only. A write does not return its
 //! version, so that is learned from readers. An unknown never causes a violation.
 
+use std::sync::Arc;
+
 /// The value of a key that does not exist, and of a session that is not alive.
 pub const ABSENT: u32 = 0;
 /// Stands for all values that no operation compares, and for a live session.
@@ -49,6 +51,8 @@ pub enum Effect {
     HeldBy(u32),
     /// Stores this value.
     Write { value: u32, version: u64 },
+    /// Appends a suffix, by its position in [`Appends`].
+    Append(u32),
     /// Removes the key.
     Delete,
     /// Locks the key for this session.
@@ -58,6 +62,9 @@ pub enum Effect {
     /// Ends this session, which may hold the key.
     Abandon { session: u32, deletes: bool },
 }
+
+/// For each suffix, the values before and after it is appended, sorted. Any other value becomes [`NAMELESS`].
+pub type Appends = Vec<Vec<(u32, u32)>>;
 
 impl Effect {
     /// Whether it can change the cell, rather than only refine what is known.
@@ -71,10 +78,14 @@ impl Effect {
         is_named(value).then_some(value)
     }
 
-    /// The named value that it writes, if any.
-    pub fn provides(self) -> Option<u32> {
-        let Effect::Write { value, .. } = self else { return None };
-        is_named(value).then_some(value)
+    /// The named values that it may write.
+    pub fn provides(self, appends: &Appends) -> impl Iterator<Item = u32> {
+        let (written, extended) = match self {
+            Effect::Write { value, .. } => (is_named(value).then_some(value), &[][..]),
+            Effect::Append(suffix) => (None, &appends[suffix as usize][..]),
+            _ => (None, &[][..]),
+        };
+        written.into_iter().chain(extended.iter().map(|(_, after)| *after))
     }
 }
 
@@ -104,6 +115,7 @@ impl Fit {
 #[derive(Debug)]
 pub struct Store {
     cells: Vec<Cell>,
+    appends: Arc<Appends>,
     /// The previous content of each changed cell.
     undo: Vec<(u32, Cell)>,
     fingerprint: u128,
@@ -111,8 +123,8 @@ pub struct Store {
 
 impl Store {
     /// A store that begins with these cells.
-    pub fn new(cells: Vec<Cell>) -> Store {
-        Store { cells, undo: Vec::new(), fingerprint: 0 }
+    pub fn new(cells: Vec<Cell>, appends: Arc<Appends>) -> Store {
+        Store { cells, appends, undo: Vec::new(), fingerprint: 0 }
     }
 
     /// The current cells.
@@ -128,11 +140,6 @@ impl Store {
     /// A checkpoint for [`Store::rewind`].
     pub fn mark(&self) -> usize {
         self.undo.len()
-    }
-
-    /// The cells that were changed since `mark`, perhaps more than once.
-    pub fn changed(&self, mark: usize) -> impl Iterator<Item = u32> {
-        self.undo[mark..].iter().map(|(at, _)| *at)
     }
 
     /// Whether the state differs from that at `mark`.
@@ -174,7 +181,7 @@ impl Store {
             if self.fit(cell, *effect) < least {
                 return false;
             }
-            let after = after(cell, *effect);
+            let after = after(cell, *effect, &self.appends);
             if after != cell {
                 self.undo.push((*at, cell));
                 self.replace(*at, after);
@@ -202,19 +209,25 @@ impl Store {
                 let is_free = Fit::of_number(cell.holder, NOBODY).max(Fit::of_number(cell.holder, session));
                 is_alive.min(is_free).min(if cell.is_delayed { Fit::Maybe } else { Fit::Yes })
             }
-            Effect::Write { .. } | Effect::Delete | Effect::Abandon { .. } => Fit::Yes,
+            Effect::Write { .. } | Effect::Append(_) | Effect::Delete | Effect::Abandon { .. } => Fit::Yes,
         }
     }
 }
 
 /// The cell after an effect that fits. A condition also fills in unknowns.
-fn after(cell: Cell, effect: Effect) -> Cell {
+fn after(cell: Cell, effect: Effect, appends: &Appends) -> Cell {
     match effect {
         Effect::Holds { value, version } => Cell { value, version: version.max(cell.version), ..cell },
         Effect::HasVersion { version, .. } if cell.value != ABSENT && cell.value != ANY => Cell { version, ..cell },
         Effect::HasVersion { .. } => cell,
         Effect::HeldBy(holder) | Effect::Acquire(holder) => Cell { holder, ..cell },
         Effect::Write { value, version } => Cell { value, version, ..cell },
+        Effect::Append(_) if cell.value == ANY => Cell { version: 0, ..cell },
+        Effect::Append(suffix) => {
+            let pairs = &appends[suffix as usize];
+            let value = pairs.binary_search_by_key(&cell.value, |(before, _)| *before).map_or(NAMELESS, |at| pairs[at].1);
+            Cell { value, version: 0, ..cell }
+        }
         Effect::Delete => Cell { is_delayed: cell.is_delayed, ..Cell::EMPTY },
         Effect::Release(_) => Cell { holder: NOBODY, ..cell },
         Effect::Abandon { deletes, .. } if cell.holder == ANY => Cell { value: if deletes { ANY } else { cell.value }, ..Cell::UNKNOWN },

@@ -1,7 +1,7 @@
 use crate::oracle::{asks, is_linearizable, run_of_transactions, run_with_indexes, swap_times, transaction};
 use crate::rounds::Budget;
-use crate::{History, Outcome, Recording, Report, Verdict, check, read_lines};
-use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
+use crate::{Action, History, Mode, Outcome, Recording, Report, Staleness, Verdict, check, read_lines};
+use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, proptest};
 
 fn judged(lines: &str) -> Report {
     check(&read_lines(lines.as_bytes()).unwrap(), None, Budget::default())
@@ -167,8 +167,8 @@ fn half_of_a_transaction_is_never_seen() {
 }
 
 fn transactions(most: usize) -> impl Strategy<Value = History> {
-    let runs = |keys, locks| asks(transaction(keys, locks), most).prop_map(|asks| run_of_transactions(&asks));
-    prop_oneof![runs(1, false), runs(2, false), runs(1, true), runs(2, true)]
+    let runs = move |keys, locks, appends| asks(transaction(keys, locks, appends), most).prop_map(|asks| run_of_transactions(&asks));
+    (1..=2usize, any::<bool>(), any::<bool>()).prop_flat_map(move |(keys, locks, appends)| runs(keys, locks, appends))
 }
 
 proptest! {
@@ -180,6 +180,13 @@ proptest! {
             let report = check(&history, None, Budget::default());
             prop_assert_eq!(report.verdict(), Verdict::Linearizable, "{}", report);
         }
+    }
+
+    #[test]
+    fn no_linearizable_read_is_out_of_date(asks in asks(any::<(u8, bool)>(), 60)) {
+        let mut history = run_with_indexes(&asks);
+        history.operations.iter_mut().filter(|it| !it.action.writes()).for_each(|it| it.action = Action::Get { mode: Mode::Stale });
+        prop_assert_eq!(Staleness::of(&history).outdated, []);
     }
 
     #[test]
@@ -209,7 +216,7 @@ proptest! {
 #[test]
 fn an_early_mistake_in_a_long_history_with_many_unknown_outcomes_is_found_and_reported_briefly() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let runs = asks(transaction(1, false), 3_000).prop_filter("a long one", |asks| asks.len() > 2_000);
+    let runs = asks(transaction(1, false, false), 3_000).prop_filter("a long one", |asks| asks.len() > 2_000);
     let mut history = run_of_transactions(&proptest::strategy::ValueTree::current(&runs.new_tree(&mut runner).unwrap()));
     let right = check(&history, None, Budget::default());
     assert!(right.verdict() == Verdict::Linearizable && right.steps < 200_000, "{right}");

@@ -133,12 +133,21 @@ struct Pairing<'e, 'a> {
     has_keys: bool,
     /// Values (after any key) are `[version value]`. These versions are per key, and are not checked.
     has_versions: bool,
+    /// Values are strings, and the empty one is no value: Porcupine's key-value store.
+    has_strings: bool,
+    /// Each operation with its words, and the time of its `:fail` or `:info`.
+    paired: Vec<(Operation, String, Option<Nanos>)>,
     recording: Recording,
 }
 
 impl<'e, 'a> Pairing<'e, 'a> {
     fn new(entries: &'e [Entry<'a>], failed_cas: FailedCas) -> Pairing<'e, 'a> {
-        let mut pairing = Pairing { entries, failed_cas, has_keys: false, has_versions: false, recording: Recording::default() };
+        let is_of_strings = |entry: &Entry<'_>| match entry.word(":f") {
+            ":get" => *entry.fields.at(":value") == Edn::Text("\"\""),
+            function => function == ":append",
+        };
+        let (has_strings, paired, recording) = (entries.iter().any(is_of_strings), Vec::new(), Recording::default());
+        let mut pairing = Pairing { entries, failed_cas, has_keys: false, has_versions: false, has_strings, paired, recording };
         // A read is invoked with `nil` and a cas with a pair of plain values, so an extra pair around them is
         // detectable.
         let is_wrapped = |pairing: &Pairing<'_, '_>| {
@@ -193,7 +202,12 @@ impl<'e, 'a> Pairing<'e, 'a> {
             }
         }
         open.into_iter().try_for_each(|(client, request)| self.add(client, request, None))?;
-        self.recording.history.operations.sort_by_key(|operation| operation.invoked);
+        self.paired.sort_by_key(|(operation, ..)| operation.invoked);
+        for (at, (operation, words, abandoned)) in self.paired.into_iter().enumerate() {
+            self.recording.history.operations.push(operation);
+            self.recording.words.insert(at, words);
+            self.recording.abandoned.extend(abandoned.map(|time| (at, time)));
+        }
         Ok(self.recording)
     }
 
@@ -236,28 +250,27 @@ impl<'e, 'a> Pairing<'e, 'a> {
         let outcome = match end.map(|(end, at)| (end.word(":type"), end, at)) {
             Some((":ok", end, at)) if matches!(action, Action::Get { .. }) => {
                 let modify = end.fields.at(":modify").number().unwrap_or(0);
-                let found = text_of(self.value(end)).map(|value| Found { value, modify, create: 0 });
+                let found = self.text_of(self.value(end)).map(|value| Found { value, modify, create: 0 });
                 Outcome::Read { at, found, headers: Headers::default() }
             }
+            // Appending the empty string must not create the key, and so has no effect.
+            _ if matches!(action.clauses(), [Clause { verb: Verb::Append(suffix), .. }] if suffix.is_empty()) => Outcome::Failed,
             Some((":ok", _, at)) => Outcome::Wrote { at, took: true },
-            Some((":fail", end, at)) if self.is_refusal(request, end) => {
-                self.recording.has_assumed_refusals = true;
-                Outcome::Wrote { at, took: false }
+            Some((":fail", end, at)) if may_be_refusal(request, end) => {
+                self.recording.failed_cas_count += 1;
+                self.recording.has_assumed_refusals = self.failed_cas == FailedCas::Refused;
+                if self.recording.has_assumed_refusals { Outcome::Wrote { at, took: false } } else { Outcome::Failed }
             }
             Some((":fail", ..)) => Outcome::Failed,
             Some(_) | None => Outcome::Unknown,
         };
-        let asked = end.into_iter().map(|(end, _)| end).chain([request]).find_map(|entry| text_of(entry.fields.at(":node")));
+        let nodes = end.into_iter().map(|(end, _)| end).chain([request]).map(|entry| entry.fields.at(":node"));
+        let asked = { nodes }.find(|node| **node != Edn::Nil).map(|node| node.to_string().trim_matches('"').into());
         let key = action.clauses().first().map_or(key, |first| first.key.clone());
-        self.recording.history.operations.push(Operation { client, asked: asked.unwrap_or_default(), key, action, invoked, outcome });
+        let operation = Operation { client, asked: asked.unwrap_or_default(), key, action, invoked, outcome };
+        let abandoned = end.map(|(_, at)| at).filter(|_| operation.returned().is_none());
+        self.paired.push((operation, words(request, end.map(|(end, _)| end)), abandoned));
         Ok(())
-    }
-
-    /// Older clients put the error in the value field.
-    fn is_refusal(&self, request: &Entry<'_>, end: &Entry<'_>) -> bool {
-        let names_no_error = [":error", ":exception"].iter().all(|keyword| *end.fields.at(keyword) == Edn::Nil);
-        let is_cas = matches!(request.word(":f"), ":cas" | ":cas-index");
-        self.failed_cas == FailedCas::Refused && is_cas && names_no_error && end.fields.at(":value") == request.fields.at(":value")
     }
 
     fn action(&self, key: &Arc<str>, entry: &Entry<'_>) -> Result<Action, LineError> {
@@ -265,43 +278,75 @@ impl<'e, 'a> Pairing<'e, 'a> {
         let held = || Arc::from("held");
         Ok(match entry.word(":f") {
             ":read" | ":get" => Action::Get { mode: Mode::Default },
-            ":write" | ":put" => text_of(value).map_or(Action::Delete, |value| Action::Put { value }),
+            ":write" | ":put" => self.text_of(value).map_or(Action::Delete, |value| Action::Put { value }),
+            ":append" if matches!(value, Edn::Text(_)) => Action::on_key(key, [Verb::Append(self.text_of(value).unwrap_or_default())]),
+            ":append" => return Err(entry.refuse(":value", "must be a string for :append")),
             ":delete" => Action::Delete,
             ":cas" => {
                 let (from, to) = value.pair().ok_or_else(|| entry.refuse(":value", "must be [old new] for :cas"))?;
-                Action::on_key(key, [Verb::CheckValue(text_of(from)), text_of(to).map_or(Verb::Delete, Verb::Put)])
+                Action::on_key(key, [Verb::CheckValue(self.text_of(from)), self.text_of(to).map_or(Verb::Delete, Verb::Put)])
             }
             ":cas-index" => {
-                let cas = value.pair().and_then(|(index, to)| Some(Action::Cas { expect: index.number()?, value: text_of(to)? }));
+                let cas = value.pair().and_then(|(index, to)| Some(Action::Cas { expect: index.number()?, value: self.text_of(to)? }));
                 cas.ok_or_else(|| entry.refuse(":value", "must be [index new] for :cas-index"))?
             }
             // Jepsen's mutex has no owner.
             ":acquire" => Action::on_key(key, [Verb::CheckValue(None), Verb::Put(held())]),
             ":release" => Action::on_key(key, [Verb::CheckValue(Some(held())), Verb::Delete]),
-            ":txn" => {
-                transaction(key, value).ok_or_else(|| entry.refuse(":value", "must list [:r key value] and [:w key value] for :txn"))?
-            }
-            _ => return Err(entry.refuse(":f", "must be :read, :write, :delete, :cas, :cas-index, :acquire, :release or :txn")),
+            ":txn" => self
+                .transaction(key, value)
+                .ok_or_else(|| entry.refuse(":value", "must list [:r key value] and [:w key value] for :txn"))?,
+            _ => return Err(entry.refuse(":f", "must be :read, :write, :append, :delete, :cas, :cas-index, :acquire, :release or :txn")),
         })
+    }
+
+    /// Each independent `register` has keys of its own.
+    fn transaction(&self, register: &str, value: &Edn<'_>) -> Option<Action> {
+        let Edn::List(parts) = value else { return None };
+        let clause = |part: &Edn<'_>| {
+            let Edn::List(words) = part else { return None };
+            let [Edn::Atom(verb), key, value] = &words[..] else { return None };
+            let verb = match *verb {
+                ":r" | ":read" => Verb::Read(self.text_of(value).map(|value| Found { value, modify: 0, create: 0 })),
+                ":w" | ":write" => self.text_of(value).map_or(Verb::Delete, Verb::Put),
+                _ => return None,
+            };
+            Some(Clause { key: if register == REGISTER { key.to_string() } else { format!("{register}/{key}") }.into(), verb })
+        };
+        parts.iter().map(clause).collect::<Option<Arc<[Clause]>>>().filter(|clauses| !clauses.is_empty()).map(Action::Transaction)
+    }
+
+    fn text_of(&self, value: &Edn<'_>) -> Option<Arc<str>> {
+        match value {
+            Edn::Nil => None,
+            Edn::Text(quoted) if self.has_strings => Some(unquoted(quoted)).filter(|text| !text.is_empty()).map(Arc::from),
+            other => Some(other.to_string().into()),
+        }
     }
 }
 
-/// Each independent `register` has keys of its own.
-fn transaction(register: &str, value: &Edn<'_>) -> Option<Action> {
-    let Edn::List(parts) = value else { return None };
-    let clause = |part: &Edn<'_>| {
-        let Edn::List(words) = part else { return None };
-        let [Edn::Atom(verb), key, value] = &words[..] else { return None };
-        let verb = match *verb {
-            ":r" | ":read" => Verb::Read(text_of(value).map(|value| Found { value, modify: 0, create: 0 })),
-            ":w" | ":write" => text_of(value).map_or(Verb::Delete, Verb::Put),
-            _ => return None,
-        };
-        Some(Clause { key: if register == REGISTER { key.to_string() } else { format!("{register}/{key}") }.into(), verb })
-    };
-    parts.iter().map(clause).collect::<Option<Arc<[Clause]>>>().filter(|clauses| !clauses.is_empty()).map(Action::Transaction)
+/// A text without the quotation marks around it, if it has them.
+pub(crate) fn unquoted(text: &str) -> &str {
+    text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text)
 }
 
-fn text_of(value: &Edn<'_>) -> Option<Arc<str>> {
-    (*value != Edn::Nil).then(|| value.to_string().into())
+/// Whether it is a failed `:cas` that names no error. Older clients put the error in the value field.
+fn may_be_refusal(request: &Entry<'_>, end: &Entry<'_>) -> bool {
+    let names_no_error = [":error", ":exception"].iter().all(|keyword| *end.fields.at(keyword) == Edn::Nil);
+    matches!(request.word(":f"), ":cas" | ":cas-index") && names_no_error && end.fields.at(":value") == request.fields.at(":value")
+}
+
+/// The function and its value as the file has them, and how it ended unless with `:ok`.
+fn words(request: &Entry<'_>, end: Option<&Entry<'_>>) -> String {
+    let (function, answer) = (request.word(":f"), end.filter(|end| end.word(":type") == ":ok"));
+    let result = answer.filter(|_| matches!(function, ":read" | ":get" | ":txn"));
+    let value = match result.unwrap_or(request).fields.at(":value") {
+        Edn::Nil if result.is_none() && !matches!(function, ":write" | ":put") => String::new(),
+        value => format!(" {value}"),
+    };
+    match end {
+        _ if answer.is_some() => format!("{function}{value}"),
+        Some(end) => format!("{function}{value} {}", end.word(":type")),
+        None => format!("{function}{value}, never completed"),
+    }
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 #[serde(rename_all = "kebab-case")]
 enum Op {
     Put,
+    Append,
     Cas,
     #[default]
     Get,
@@ -154,6 +155,7 @@ impl Line {
         let rules = SessionRules { expires: self.expires.unwrap_or(false), deletes: self.deletes.unwrap_or(false) };
         let verbs = match self.op {
             Op::Put => vec![put()?],
+            Op::Append => vec![Verb::Append(given("value", &self.value)?)],
             Op::Cas => vec![check()?, put()?],
             Op::Get => vec![Verb::Read(self.entry())],
             Op::Delete => vec![Verb::Delete],
@@ -194,8 +196,8 @@ impl Line {
         }
     }
 
-    /// The line of an operation.
-    pub fn of(operation: &Operation) -> Line {
+    /// The line of an operation, which its client may have `abandoned` at some time.
+    pub fn of(operation: &Operation, abandoned: Option<u64>) -> Line {
         let line = Line { key: Some(operation.key.clone()), value: operation.action.value().cloned(), ..Line::default() };
         let line = match &operation.action {
             Action::Put { .. } => Line { op: Op::Put, ..line },
@@ -208,7 +210,7 @@ impl Line {
             Action::Transaction(clauses) => Line { op: Op::Txn, parts: Some(clauses.iter().map(Line::part).collect()), ..Line::default() },
         };
         let (client, asked, invoked) = (Some(operation.client), Some(operation.asked.clone()), Some(operation.invoked));
-        let line = Line { client, asked, invoked, returned: operation.returned(), outcome: Some(RawOutcome::Ok), ..line };
+        let line = Line { client, asked, invoked, returned: operation.returned().or(abandoned), outcome: Some(RawOutcome::Ok), ..line };
         match &operation.outcome {
             Outcome::Wrote { took, .. } => Line { took: Some(*took), ..line },
             Outcome::Read { found, headers: Headers { index, last_contact_ms, known_leader }, .. } => {
@@ -224,6 +226,7 @@ impl Line {
         let of_session = Line { session: Some(clause.key.clone()), ..Line::default() };
         match clause.verb.clone() {
             Verb::Put(value) => Line { op: Op::Put, value: Some(value), ..line },
+            Verb::Append(value) => Line { op: Op::Append, value: Some(value), ..line },
             Verb::Delete => Line { op: Op::Delete, ..line },
             Verb::Read(found) => Line { op: Op::Get, found: raw(&found), ..line },
             Verb::ReadHolder(session) => Line { op: Op::Holder, session, ..line },
@@ -249,7 +252,12 @@ pub fn read(text: &str) -> Result<Recording, LineError> {
         // The parser sees one line at a time, so its line number is always 1.
         let in_words = |e: serde_json::Error| refuse(e.to_string().replace(" at line 1 column ", " at column "));
         match serde_json::from_str::<Line>(text) {
-            Ok(raw) => recording.history.operations.push(raw.parse().map_err(refuse)?),
+            Ok(raw) => {
+                let (ended, operation) = (raw.returned, raw.parse().map_err(refuse)?);
+                let abandoned = ended.filter(|at| operation.returned().is_none() && *at >= operation.invoked);
+                recording.abandoned.extend(abandoned.map(|at| (recording.history.operations.len(), at)));
+                recording.history.operations.push(operation);
+            }
             Err(_) if text.contains("\"fault\"") && !text.contains("\"op\"") => {
                 recording.faults.push(serde_json::from_str::<FaultSpan>(text).map_err(in_words)?)
             }

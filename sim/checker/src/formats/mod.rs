@@ -7,11 +7,15 @@ mod jsonl;
 mod tests;
 
 pub use jepsen::FailedCas;
+pub(crate) use jepsen::unquoted;
 
-use crate::history::{Clock, History, Nanos};
+use crate::history::{Action, Clock, History, Mode, Nanos};
+use crate::initial::INITIAL_CLIENT;
+use crate::lanes::{label, printable};
 use crate::report::{Report, check};
 use crate::rounds::Budget;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -59,15 +63,23 @@ pub struct Recording {
     pub clock: Clock,
     /// Whether Jepsen's `:fail` of a `:cas` was taken as a failed comparison.
     pub has_assumed_refusals: bool,
+    /// How many of Jepsen's `:cas` ended in `:fail` without naming an error.
+    pub failed_cas_count: usize,
+    /// How the file wrote an operation and its response, by its position in the history.
+    pub words: BTreeMap<usize, String>,
+    /// When the client gave up on an operation without a response, by its position. Only displayed.
+    pub abandoned: BTreeMap<usize, Nanos>,
+    /// Whether stale reads have to be linearizable, like all others.
+    pub has_strict_stale_reads: bool,
 }
 
 /// About ten million operations.
 const MAX_FILE_BYTES: u64 = 2 << 30;
 
 impl Recording {
-    /// Reads a text in any of the formats.
+    /// Reads a text in any of the formats. A failed `:cas` only means that it did not happen.
     pub fn parse(text: &str) -> Result<Recording, LineError> {
-        Recording::parse_as(text, FailedCas::Refused)
+        Recording::parse_as(text, FailedCas::Ignored)
     }
 
     /// Like [`parse`](Self::parse), with an explicit meaning for a failed `:cas`.
@@ -99,16 +111,38 @@ impl Recording {
 
     /// Writes the recording as JSON lines.
     pub fn write(&self, mut to: impl Write) -> io::Result<()> {
-        write_lines(&self.history, &mut to)?;
+        for (at, operation) in self.history.operations.iter().enumerate() {
+            jsonl::write_line(&jsonl::Line::of(operation, self.abandoned.get(&at).copied()), &mut to)?;
+        }
         self.faults.iter().try_for_each(|fault| jsonl::write_line(fault, &mut to))
     }
 
-    /// Runs the index-guided check and the search. A stale read only has to return a value that was written.
+    /// Runs the index-guided check and the search. Unless it is checked strictly, a stale read only has to return a
+    /// value that was written.
     pub fn check(&self, budget: Budget) -> Report {
-        let mut report = check(&self.history, None, budget);
-        report.broken = report.broken.or_else(|| crate::stale::invented(&self.history));
-        report.counterexample.iter_mut().for_each(|example| example.clock = self.clock);
+        let strict = self.has_strict_stale_reads.then(|| {
+            let mut strict = self.history.clone();
+            strict.operations.iter_mut().filter(|it| !it.is_linearizable()).for_each(|it| it.action = Action::Get { mode: Mode::Default });
+            strict
+        });
+        let history = strict.as_ref().unwrap_or(&self.history);
+        let mut report = check(history, None, budget);
+        report.operations -= history.operations.iter().filter(|operation| operation.client == INITIAL_CLIENT).count();
+        report.broken = report.broken.or_else(|| crate::stale::invented(history));
+        if let Some(broken) = &mut report.broken {
+            broken.says = broken.says.replacen(&label(&history.operations[broken.operation]), &self.words_of(broken.operation), 1);
+        }
+        if let Some(example) = &mut report.counterexample {
+            example.clock = self.clock;
+            for part in &mut example.parts {
+                (part.operation, part.words) = (self.history.operations[part.at].clone(), self.words_of(part.at));
+            }
+        }
         report
+    }
+
+    pub(crate) fn words_of(&self, at: usize) -> String {
+        self.words.get(&at).map_or_else(|| label(&self.history.operations[at]), |words| printable(words))
     }
 }
 
@@ -120,5 +154,5 @@ pub fn read_lines(from: impl BufRead) -> Result<History, LineError> {
 
 /// Writes a history as [`read_lines`] reads it.
 pub fn write_lines(history: &History, mut to: impl Write) -> io::Result<()> {
-    history.operations.iter().try_for_each(|operation| jsonl::write_line(&jsonl::Line::of(operation), &mut to))
+    history.operations.iter().try_for_each(|operation| jsonl::write_line(&jsonl::Line::of(operation, None), &mut to))
 }

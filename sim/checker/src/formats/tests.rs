@@ -1,5 +1,5 @@
 use super::{FailedCas, FaultSpan, Recording};
-use crate::{Clock, Outcome, Verdict};
+use crate::{Clock, InitialValues, Outcome, Staleness, Verdict};
 use proptest::prelude::proptest;
 
 fn verdict(text: &str) -> Verdict {
@@ -13,9 +13,9 @@ fn refusal(text: &str) -> String {
 const LINES: &str = r#"{"client":1,"asked":"s1","key":"k","op":"put","value":"a","invoked":10,"outcome":"ok","returned":20,"took":true}
 {"client":2,"asked":"s2","key":"k","op":"get","mode":"stale","invoked":30,"outcome":"ok","returned":40,"found":{"value":"a","modify":7,"create":7},"index":7,"last_contact_ms":3,"known_leader":true}
 {"client":2,"asked":"s2","key":"k","op":"get","mode":"consistent","invoked":41,"outcome":"ok","returned":45,"index":1}
-{"client":1,"asked":"s1","key":"k","op":"delete-cas","expect":7,"invoked":50,"outcome":"unknown"}
+{"client":1,"asked":"s1","key":"k","op":"delete-cas","expect":7,"invoked":50,"outcome":"unknown","returned":55}
 {"client":1,"asked":"s1","key":"k","op":"cas","value":"b","expect":0,"invoked":60,"outcome":"failed"}
-{"client":3,"asked":"","op":"txn","parts":[{"op":"create-session","session":"s","expires":true,"deletes":false},{"key":"k","op":"acquire","session":"s"},{"key":"k","op":"check","expect_value":null},{"key":"k","op":"check","expect":3},{"key":"k","op":"put","value":"v"},{"key":"k","op":"holder"},{"key":"j","op":"get"},{"key":"j","op":"delete"},{"key":"k","op":"release","session":"s"},{"op":"destroy-session","session":"s"}],"invoked":70,"outcome":"unknown"}
+{"client":3,"asked":"","op":"txn","parts":[{"op":"create-session","session":"s","expires":true,"deletes":false},{"key":"k","op":"acquire","session":"s"},{"key":"k","op":"check","expect_value":null},{"key":"k","op":"check","expect":3},{"key":"k","op":"put","value":"v"},{"key":"k","op":"holder"},{"key":"j","op":"get"},{"key":"j","op":"append","value":"w"},{"key":"j","op":"delete"},{"key":"k","op":"release","session":"s"},{"op":"destroy-session","session":"s"}],"invoked":70,"outcome":"unknown"}
 {"fault":"pause s1","from":5,"to":9}
 "#;
 
@@ -48,6 +48,7 @@ fn a_refused_line_says_its_number_the_field_and_the_rule() {
         ("3 :invoke :read nil\n3 :invoke :read nil", "line 2: :process 3 must end its operation of line 1"),
         ("3 :invoke :read nil\n3 :ok :write 1", "line 2: :f :write must be :read"),
         ("3 :invoke :enqueue 1", "line 1: :f :enqueue must be :read"),
+        ("3 :invoke :append 1", "line 1: :value 1 must be a string"),
         ("hello, world", "line 1: \"hello, world\" must be a JSON object"),
         ("[{:process 0 :type :invoke :f :read}\n {:process 0 :type}]", "line 2: a map must have a value for each key"),
         ("[{:process 0 :type :invoke :f :read}\n", "line 2: the list of operations must be closed"),
@@ -90,12 +91,96 @@ fn a_log_is_read_whatever_else_is_in_it_and_info_is_an_unknown_outcome() {
 }
 
 #[test]
-fn a_failed_cas_is_a_failed_comparison_unless_it_names_an_error_or_is_to_be_ignored() {
+fn a_failed_cas_did_not_happen_and_is_a_failed_comparison_only_on_request() {
     let text = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :cas [1 2]\n0 :fail :cas [1 2]";
-    assert_eq!(verdict(text), Verdict::Illegal);
-    assert_eq!(verdict(&format!("{text}\t:connection-refused")), Verdict::Linearizable);
-    assert_eq!(verdict(&text.replace(":fail :cas [1 2]", ":fail :cas #<no leader")), Verdict::Linearizable);
-    assert_eq!(Recording::parse_as(text, FailedCas::Ignored).unwrap().check(Default::default()).verdict(), Verdict::Linearizable);
+    let strictly = |text: &str| Recording::parse_as(text, FailedCas::Refused).unwrap().check(Default::default()).verdict();
+    assert_eq!([verdict(text), strictly(text)], [Verdict::Linearizable, Verdict::Illegal]);
+    assert_eq!(verdict(&format!("{text}\n0 :invoke :read nil\n0 :ok :read 2")), Verdict::Illegal);
+    assert_eq!(strictly(&format!("{text}\t:connection-refused")), Verdict::Linearizable);
+    assert_eq!(strictly(&text.replace(":fail :cas [1 2]", ":fail :cas #<no leader")), Verdict::Linearizable);
+}
+
+#[test]
+fn appends_extend_a_string_that_begins_empty() {
+    let (a, b, none) = ("\"é\"", "\"b\"", "\"\"");
+    let reading = |result| {
+        verdict(&edn(&[(":append", none, none), (":get", "nil", none), (":append", a, a), (":append", b, b), (":get", "nil", result)]))
+    };
+    assert_eq!(reading("\"éb\""), Verdict::Linearizable);
+    assert_eq!(["\"bé\"", "\"ébb\"", a, b, none].map(reading), [Verdict::Illegal; 5]);
+    assert_eq!(verdict(&edn(&[(":get", "nil", none), (":put", a, a), (":get", "nil", a)])), Verdict::Linearizable);
+}
+
+#[test]
+fn many_concurrent_appends_are_ordered_by_the_read_that_follows() {
+    let each = |kind: &str| (0..50).map(|n| format!("{n} {kind} :append \"<{n}>\"\n")).collect::<String>();
+    let reading = |skipped| {
+        let value: String = (0..50).map(|n| n * 7 % 50).filter(|n| *n != skipped).map(|n| format!("<{n}>")).collect();
+        let text = format!("{}{}0 :invoke :get nil\n0 :ok :get \"{value}\"", each(":invoke"), each(":ok"));
+        Recording::parse(&text).unwrap().check(crate::rounds::Budget::of(200_000)).verdict()
+    };
+    assert_eq!([reading(50), reading(21)], [Verdict::Linearizable, Verdict::Illegal]);
+}
+
+#[test]
+fn keys_begin_with_the_values_that_are_given_and_missing_ones_are_suggested() {
+    let text = edn(&[(":txn", "[[:r :x nil] [:r :y nil]]", "[[:r :x 0] [:r :y \"a\"]]"), (":txn", "[[:w :x 0]]", "[[:w :x 0]]")]);
+    let values = |default: Option<&str>, keys: &[(&str, &str)]| InitialValues {
+        default: default.map(str::to_owned),
+        keys: keys.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+    };
+    let started = |text: &str, initial| {
+        let mut recording = Recording::parse(text).unwrap();
+        recording.start_with(&initial).map(|()| recording.check(Default::default()))
+    };
+    assert_eq!(verdict(&text), Verdict::Illegal);
+    let right = started(&text, values(Some("0"), &[("y", "a")])).unwrap();
+    assert_eq!((right.verdict(), right.operations), (Verdict::Linearizable, 2));
+    assert_eq!(started(&text, values(Some("0"), &[])).unwrap().verdict(), Verdict::Illegal);
+    assert_eq!(started(&text, values(None, &[("z", "0")])).unwrap_err().to_string(), "key \"z\" must be one of the history's: :x, :y");
+    let suggested = |text: &str| Recording::parse(text).unwrap().missing_initial_values(Default::default());
+    assert_eq!(suggested(&text), Some(values(None, &[(":x", "0"), (":y", "\"a\"")])));
+    assert_eq!(suggested(&text.replace("\"a\"", "0")), Some(values(Some("0"), &[])));
+    assert_eq!(suggested(&edn(&[(":write", "1", "1"), (":read", "nil", "2")])), None);
+    let at_zero = r#"{"client":1,"key":"k","op":"get","invoked":0,"outcome":"ok","returned":0}"#;
+    let wrong = started(at_zero, values(Some("v"), &[])).unwrap();
+    assert!(wrong.verdict() == Verdict::Illegal && wrong.to_string().contains("k begins as v"), "{wrong}");
+}
+
+#[test]
+fn a_long_counterexample_lists_what_its_conclusion_names_in_the_words_of_the_file() {
+    let round = "2 :invoke :release nil\n3 :invoke :acquire nil\n2 :ok :release nil\n3 :ok :acquire nil\n";
+    let text = format!("0 :invoke :acquire nil\n0 :ok :acquire nil\n1 :invoke :acquire nil\n{}1 :ok :acquire nil", round.repeat(120));
+    let told = Recording::parse(&text).unwrap().check(Default::default()).to_string();
+    let (list, conclusion) = told.split_once("earlier operations, the longest legal order is ").unwrap_or_else(|| panic!("{told}"));
+    let names: Vec<&str> = conclusion.split_once(" has no place: :acquire").unwrap().0.split([',', ';', ' ']).collect();
+    for name in names.into_iter().filter(|name| !["", "then"].contains(name)) {
+        assert!([":acquire", ":release"].iter().any(|words| list.contains(&format!(" {name}  {words} "))), "{name}: {told}");
+    }
+    assert!(list.contains(":release") && told.lines().count() < 100, "{told}");
+}
+
+#[test]
+fn stale_reads_are_measured_and_on_request_checked_strictly() {
+    let line = |invoked: u64, fields: &str| {
+        format!("{{'client':1,'asked':'s1','key':'k',{fields},'invoked':{invoked},'outcome':'ok','returned':{}}}\n", invoked + 10)
+            .replace('\'', "\"")
+    };
+    let stale = |invoked, found: &str| line(invoked, &format!("'op':'get','mode':'stale'{found}"));
+    let (a, b) = (",'found':{'value':'a'}", ",'found':{'value':'b'}");
+    let (put_a, put_b) = (line(100, "'op':'put','value':'a'"), line(200, "'op':'put','value':'b'"));
+    let text = [put_a.clone(), stale(150, ""), put_b, stale(205, a), stale(300, a), stale(400, b)].concat();
+    let mut recording = Recording::parse(&text).unwrap();
+    let staleness = Staleness::of(&recording.history);
+    assert_eq!(staleness.outdated, [(40, 1), (90, 4)]);
+    assert_eq!(staleness.to_string(), "Out of date: 2 of 4 stale reads, by 40.0ns (median), 90.0ns (99 %), 90.0ns (worst at s1).");
+    assert_eq!(recording.check(Default::default()).verdict(), Verdict::Linearizable);
+    recording.has_strict_stale_reads = true;
+    assert!(recording.check(Default::default()).to_string().contains("has no place: get?stale: "));
+    // Only the indexes order two concurrent writes.
+    let (a, b) = (",'found':{'value':'a','modify':5}", ",'found':{'value':'b','modify':6}");
+    let text = [put_a, line(100, "'op':'put','value':'b'"), stale(200, b), stale(300, a)].concat();
+    assert_eq!(Staleness::of(&Recording::parse(&text).unwrap().history).outdated, [(90, 3)]);
 }
 
 /// EDN of operations that follow each other: function, the value requested, and the value answered.

@@ -1,12 +1,14 @@
-//! A run as a self-contained HTML page: a time axis, lanes, faults as bands, and the violation.
+//! A run as a self-contained HTML page: a time axis, lanes, faults in the lanes that they strike, and the violation.
 
 #[cfg(test)]
 mod tests;
 
 use crate::formats::{FaultSpan, Recording};
 use crate::history::{Clock, History, Nanos, Outcome};
-use crate::lanes::{label, printable};
+use crate::initial::INITIAL_CLIENT;
+use crate::lanes::{counted, label, printable};
 use crate::report::{Report, Verdict};
+use crate::stale::Staleness;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +33,8 @@ pub enum Shade {
     Unjudged,
     /// A completed request that is consistent with the history.
     Answered,
+    /// A stale read that was out of date.
+    Outdated,
     /// A request that certainly had no effect.
     Failed,
     /// A request with an unknown outcome.
@@ -43,6 +47,12 @@ pub enum Shade {
     Candidate,
     /// A server in the leader role.
     Leader,
+    /// A process that is paused.
+    Paused,
+    /// A process that is not running.
+    Down,
+    /// A fault that strikes this lane. It is drawn below the lane's other bars.
+    Fault,
     /// An operation of the counterexample.
     Involved,
     /// The operation that cannot be linearized.
@@ -95,14 +105,18 @@ pub struct Page {
     pub text: String,
     /// The unit of the times.
     pub clock: Clock,
-    /// Operations and roles.
+    /// Operations, roles, and the faults of single lanes.
     pub bars: Vec<Bar>,
     /// Messages between nodes.
     pub messages: Vec<Message>,
-    /// Faults, drawn as bands.
+    /// Faults that strike no lane in particular. They have a lane of their own.
     pub faults: Vec<FaultSpan>,
     /// The time span of the violation.
     pub violation: Option<(Nanos, Nanos)>,
+    /// Names for lanes, instead of those such as `client 3`.
+    pub names: BTreeMap<Lane, String>,
+    /// A few words under a lane's name.
+    pub captions: BTreeMap<Lane, String>,
 }
 
 impl Page {
@@ -113,27 +127,60 @@ impl Page {
             Verdict::Illegal => "WRONG",
             Verdict::Unknown => "undecided",
         };
-        let (title, faults) = (format!("{name}: {verdict}"), recording.faults.clone());
-        let mut page = Page { title, text: report.to_string(), clock: recording.clock, faults, ..Page::default() };
+        let mut page = Page { title: format!("{name}: {verdict}"), text: report.to_string(), clock: recording.clock, ..Page::default() };
         page.add_history(&recording.history, report);
+        for (at, bar) in page.bars.iter_mut().enumerate() {
+            bar.text = format!("{} [{}]", recording.words_of(at), recording.history.operations[at].key);
+            bar.to = bar.to.or(recording.abandoned.get(&at).copied());
+            bar.shade = if recording.has_strict_stale_reads && bar.shade == Shade::Unjudged { Shade::Answered } else { bar.shade };
+        }
+        page.bars.retain(|bar| bar.lane != Lane::Client(INITIAL_CLIENT));
+        let pairs: BTreeSet<(u32, &str)> = recording.history.operations.iter().map(|it| (it.client, &*it.asked)).collect();
+        for of_client in Vec::from_iter(pairs).chunk_by(|one, other| one.0 == other.0) {
+            if let [(client, node)] = of_client {
+                page.captions.extend((!node.is_empty()).then(|| (Lane::Client(*client), format!("asks {node}"))));
+            }
+        }
+        let nodes: BTreeSet<Lane> = page.bars.iter().filter_map(|bar| bar.asked.clone()).collect();
+        recording.faults.iter().for_each(|fault| page.add_fault(fault, &nodes));
         page
     }
 
-    /// Adds the operations of a history in the colours of its report.
+    /// Draws a fault in the lanes of the `nodes` that its text names. A kill or a pause also shows in their state.
+    fn add_fault(&mut self, FaultSpan { fault, from, to }: &FaultSpan, nodes: &BTreeSet<Lane>) {
+        let words = fault.split(|c: char| c.is_whitespace() || ",\"#(){}".contains(c));
+        let spellings = words.flat_map(|word| [word, word.trim_matches([':', '[', ']']), word.trim_matches(['[', ']'])]);
+        let struck: BTreeSet<Lane> = spellings.map(|word| Lane::Node(word.to_owned())).filter(|lane| nodes.contains(lane)).collect();
+        let state = match fault.split(' ').next() {
+            Some("kill") => Some((Shade::Down, "down")),
+            Some("pause") => Some((Shade::Paused, "paused")),
+            _ => None,
+        };
+        for (lane, (shade, text)) in
+            struck.iter().flat_map(|lane| state.into_iter().chain([(Shade::Fault, &**fault)]).map(move |it| (lane, it)))
+        {
+            self.bars.push(Bar { lane: lane.clone(), asked: None, from: *from, to: *to, shade, text: text.to_owned() });
+        }
+        self.faults.extend(struck.is_empty().then(|| FaultSpan { fault: fault.clone(), from: *from, to: *to }));
+    }
+
+    /// Adds a bar for each operation of a history, in its order and in the colours of its report.
     pub fn add_history(&mut self, history: &History, report: &Report) {
         let involved: BTreeSet<usize> = report.counterexample.iter().flat_map(|it| &it.parts).map(|part| part.at).collect();
+        let outdated: BTreeSet<usize> = Staleness::of(history).outdated.into_iter().map(|(_, at)| at).collect();
         for (at, operation) in history.operations.iter().enumerate() {
             let shade = match operation.outcome {
                 _ if report.culprit() == Some(at) => Shade::Violation,
                 _ if involved.contains(&at) => Shade::Involved,
                 Outcome::Failed => Shade::Failed,
                 Outcome::Unknown => Shade::Unknown,
+                _ if outdated.contains(&at) => Shade::Outdated,
                 _ if !operation.is_linearizable() => Shade::Unjudged,
                 _ if report.undecided.contains(&operation.key) => Shade::Undecided,
                 Outcome::Wrote { .. } | Outcome::Read { .. } => Shade::Answered,
             };
             let (from, to) = (operation.invoked, operation.returned());
-            if shade >= Shade::Involved {
+            if shade >= Shade::Involved && operation.client != INITIAL_CLIENT {
                 let (first, last) = self.violation.unwrap_or((from, from));
                 self.violation = Some((first.min(from), last.max(to.unwrap_or(from))));
             }
@@ -146,7 +193,9 @@ impl Page {
     /// The HTML. Detail beyond [`MAX_PAGE_BYTES`] is aggregated, starting furthest from the violation.
     pub fn html(&self) -> String {
         let lanes = self.lanes();
-        let focus = self.violation.map(|(_, last)| last).or(self.faults.first().map(|fault| fault.from)).unwrap_or(0);
+        let faults = self.bars.iter().filter(|bar| bar.shade == Shade::Fault).map(|bar| bar.from);
+        let first_fault = faults.chain(self.faults.iter().map(|fault| fault.from)).min();
+        let focus = self.violation.map(|(_, last)| last).or(first_fault).unwrap_or(0);
         let mut bars: Vec<&Bar> = self.bars.iter().collect();
         bars.sort_by_cached_key(|bar| (bar.shade < Shade::Involved, bar.shade < Shade::Follower, bar.from.abs_diff(focus)));
         let mut messages: Vec<&Message> = self.messages.iter().collect();
@@ -168,7 +217,10 @@ impl Page {
         let all: BTreeSet<&Lane> = of_bars.chain(self.messages.iter().flat_map(|it| [&it.from.0, &it.to.0])).collect();
         let mut all: Vec<&Lane> = all.into_iter().collect();
         // So that n9 comes before n10.
-        all.sort_by_key(|lane| if let Lane::Node(name) = lane { name.len() } else { usize::MAX });
+        all.sort_by_key(|lane| match lane {
+            Lane::Node(name) => (false, name.trim_end_matches(|c: char| c.is_ascii_digit()), name.len()),
+            Lane::Client(_) => (true, "", 0),
+        });
         all.into_iter().zip((0..).map(|n: usize| n.min(MAX_LANES))).collect()
     }
 
@@ -181,21 +233,23 @@ impl Page {
         // JavaScript's numbers are exact only to 53 bits, so times are relative to the first.
         let (first, last) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
         let since = |at: Nanos| at.saturating_sub(first);
-        let mut names = vec![String::new(); lanes.len().min(MAX_LANES + 1)];
+        let mut names = vec![[String::new(), String::new()]; lanes.len().min(MAX_LANES + 1)];
         for (lane, number) in lanes {
-            names[*number] = match lane {
+            let name = match (lane, self.names.get(lane)) {
                 _ if *number == MAX_LANES => "all others".to_owned(),
-                Lane::Node(name) => printable(name),
-                Lane::Client(client) => format!("client {client}"),
+                (_, Some(name)) | (Lane::Node(name), None) => printable(name),
+                (Lane::Client(client), None) => format!("client {client}"),
             };
+            names[*number] = [name, self.captions.get(lane).filter(|_| *number < MAX_LANES).map_or_else(String::new, |it| printable(it))];
         }
         let (single, summed) = bars.split_at(detail.min(bars.len()));
         let bar = |it: &&Bar| {
             json!([lanes[&it.lane], since(it.from), it.to.map(since), it.shade, printable(&it.text), it.asked.as_ref().map(|at| lanes[at])])
         };
-        let slice = (last - first) / (detail / 4 / names.len().max(1)).clamp(1, 400) as u64 + 1;
-        let sums = sums(summed, lanes, |at| since(at) / slice).into_values().map(|(lane, from, to, shade, count)| {
-            json!([lane, since(from), since(to), shade, format!("{count} operations, drawn as one"), null])
+        let slice = ((last - first) / (detail / 4 / names.len().max(1)).clamp(1, 400) as u64).saturating_add(1);
+        let sums = sums(summed, lanes, |at| since(at) / slice).into_iter().map(|((shade, lane, is_asked, _), (from, to, count))| {
+            let text = format!("{}, drawn as one", counted(count, if shade < Shade::Follower { "operation" } else { "bar" }));
+            json!([(!is_asked).then_some(lane), since(from), since(to), shade, text, is_asked.then_some(lane)])
         });
         let message = |it: &&Message| json!([lanes[&it.from.0], since(it.from.1), lanes[&it.to.0], it.to.1.map(since), it.text]);
         let fault = |it: &FaultSpan| json!([since(it.from), it.to.map(since), printable(&it.fault)]);
@@ -211,20 +265,24 @@ impl Page {
             "faults": self.faults.iter().take(detail / 8).map(fault).collect::<Vec<_>>(),
             "violation": self.violation.map(|(from, to)| [since(from), since(to)]),
             "summed": summed.len(),
-            "leftOut": messages.len().saturating_sub(detail) + self.faults.len().saturating_sub(detail / 8),
+            "hasAllMessages": messages.len() <= detail,
+            "faultsLeftOut": self.faults.len().saturating_sub(detail / 8),
         })
     }
 }
 
-/// Lane, begin, end, colour and number of the bars in one slice of time.
-type Sum = (usize, Nanos, Nanos, Shade, usize);
+/// A colour, a lane, whether that lane received the requests, and a slice of time.
+type Group = (Shade, usize, bool, u64);
 
-fn sums(bars: &[&Bar], lanes: &BTreeMap<&Lane, usize>, slice_of: impl Fn(Nanos) -> u64) -> BTreeMap<(usize, u64), Sum> {
+/// The begin, end and number of the bars in each group.
+fn sums(bars: &[&Bar], lanes: &BTreeMap<&Lane, usize>, slice_of: impl Fn(Nanos) -> u64) -> BTreeMap<Group, (Nanos, Nanos, usize)> {
     let mut sums = BTreeMap::new();
     for bar in bars {
-        let (lane, to) = (lanes[&bar.lane], bar.to.unwrap_or(bar.from));
-        let sum = sums.entry((lane, slice_of(bar.from))).or_insert((lane, bar.from, to, bar.shade, 0));
-        *sum = (lane, sum.1.min(bar.from), sum.2.max(to), sum.3.max(bar.shade), sum.4 + 1);
+        let to = bar.to.unwrap_or(bar.from);
+        for (lane, is_asked) in [(&bar.lane, false)].into_iter().chain(bar.asked.iter().map(|lane| (lane, true))) {
+            let sum = sums.entry((bar.shade, lanes[lane], is_asked, slice_of(bar.from))).or_insert((bar.from, to, 0));
+            *sum = (sum.0.min(bar.from), sum.1.max(to), sum.2 + 1);
+        }
     }
     sums
 }

@@ -18,8 +18,8 @@ impl Writers {
         let (mut own, mut asked) = (vec![None; history.operations.len()], Vec::new());
         for (at, operation) in history.operations.iter().enumerate() {
             // The end of a session gives its keys new versions with their old values, so a value does not identify a
-            // write.
-            if operation.action.clauses().iter().any(|clause| matches!(clause.verb, Verb::Acquire(_))) {
+            // write. Nor does it if appends may produce it too.
+            if operation.action.clauses().iter().any(|clause| matches!(clause.verb, Verb::Acquire(_) | Verb::Append(_))) {
                 return Writers { own };
             }
             asked.extend(operation.puts().map(|(key, value)| (hash(key, value), operation.action.value().map(|_| at as u32))));
