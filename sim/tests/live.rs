@@ -63,6 +63,28 @@ fn a_leader_that_answers_without_proof_is_caught_when_it_is_cut_off() {
 }
 
 #[test]
+fn stale_reads_go_on_at_a_server_that_is_cut_off_and_fail_a_strict_check() {
+    if skip::has("a user namespace with a bridge", "unshare --net --map-root-user ip link add name b type bridge") {
+        // With this timeout, a client that blocks at the cut-off server is stuck for the whole fault.
+        let (code, text) = interrupt_after(2, "--start 3 --nemesis partition --timeout 10s --history behind.jsonl --stale-reads strict");
+        assert!(code == 1 && text.contains("get?stale") && text.contains("Out of date: "), "{text}");
+        let (code, text) = run("check behind.jsonl --format json");
+        let stale = &serde_json::from_str::<serde_json::Value>(&text).unwrap()["stale_reads"];
+        assert!(code == 0 && stale["out_of_date"].as_u64() >= Some(3), "{text}");
+    }
+}
+
+#[test]
+fn the_probe_of_a_cluster_touches_no_key_of_the_clients() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let check = command(&format!("check live --http {}", listener.local_addr().unwrap())).spawn().unwrap();
+    let mut request = String::new();
+    BufReader::new(listener.accept().unwrap().0).read_line(&mut request).unwrap();
+    assert_eq!(check.wait_with_output().unwrap().status.code(), Some(2));
+    assert!(request.starts_with("DELETE /v1/kv/muster-check/") && request.contains("/probe "), "{request}");
+}
+
+#[test]
 fn etcd_is_right_while_its_leader_is_paused() {
     if skip::has_programs(&["etcd"]) {
         let (code, text) = interrupt_after(2, "--etcd --start 3 --nemesis pause --history etcd.jsonl");

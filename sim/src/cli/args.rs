@@ -67,9 +67,14 @@ impl Args {
         self.text(name).map(T::from_words).transpose().map_err(|rule| format!("--{name}: {rule}"))
     }
 
+    /// The values of a flag that may be repeated.
+    pub fn texts(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.flags.get(name).into_iter().flatten().map(String::as_str)
+    }
+
     /// The values of a flag that may be repeated or comma-separated.
     pub fn items(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.flags.get(name).into_iter().flatten().flat_map(|text| text.split(','))
+        self.texts(name).flat_map(|text| text.split(','))
     }
 
     /// [`items`](Self::items), parsed as in a plan file.

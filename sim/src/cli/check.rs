@@ -3,21 +3,73 @@
 use super::{Args, Exit, Failure, json_of, terminal};
 use crate::checker::page::Page;
 use crate::checker::rounds::Budget;
-use crate::checker::{FailedCas, Recording, Verdict};
+use crate::checker::{FailedCas, InitialValues, Recording, Report, Staleness, Verdict, counted};
 use serde_json::json;
 use std::path::Path;
 
-/// Checks each file. The worst verdict sets the exit code, and the first file with it gets the HTML page.
+/// Checks each file. The worst verdict sets the exit code, and the first file with it gets the HTML page. A file that
+/// cannot be read is an error, but the others are still checked.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     if args.words.is_empty() {
         return Err("which file?".into());
     }
-    let failed_cas = if args.one_of("failed-cas", &["refused", "ignored"])? == "refused" { FailedCas::Refused } else { FailedCas::Ignored };
-    let mut check = HistoryChecker::new(args)?;
+    let failed_cas = if args.one_of("failed-cas", &["ignored", "refused"])? == "refused" { FailedCas::Refused } else { FailedCas::Ignored };
+    let (mut check, initial, mut are_all_read) = (HistoryChecker::new(args)?, initial_of(args)?, true);
     for name in &args.words {
-        check.check(name, &Recording::load(Path::new(name), failed_cas).map_err(|e| Failure::File(e.to_string()))?)?;
+        let loaded = Recording::load(Path::new(name), failed_cas).map_err(|e| e.to_string()).and_then(|mut recording| {
+            initial.iter().try_for_each(|initial| recording.start_with(initial)).map_err(|e| format!("{name}: --initial: {e}"))?;
+            Ok(recording)
+        });
+        match loaded {
+            Ok(recording) => {
+                check.check(name, recording, |recording, report, budget| match report.verdict() {
+                    Verdict::Illegal => assumptions(recording, report, initial.is_none().then_some(budget)),
+                    _ if failed_cas == FailedCas::Refused || recording.failed_cas_count == 0 => String::new(),
+                    _ => format!(
+                        "{} ended in :fail and did not happen. If that always means a failed comparison, --failed-cas refused checks it too.\n",
+                        counted(recording.failed_cas_count, ":cas operation")
+                    ),
+                })?;
+            }
+            Err(reason) => {
+                terminal::complain(reason);
+                are_all_read = false;
+            }
+        }
     }
-    Ok(check.ending())
+    Ok(if are_all_read { check.ending() } else { Exit::Usage })
+}
+
+/// The values of `--initial`, each `VALUE` or `KEY=VALUE`.
+fn initial_of(args: &Args) -> Result<Option<InitialValues>, String> {
+    let mut initial = InitialValues::default();
+    for given in args.texts("initial") {
+        let earlier = match given.split_once('=').filter(|(key, _)| key.matches('"').count() % 2 == 0) {
+            Some((key, value)) => initial.keys.insert(key.to_owned(), value.to_owned()),
+            None => initial.default.replace(given.to_owned()),
+        };
+        if let Some(earlier) = earlier {
+            return Err(format!("--initial {given:?} must not replace {earlier:?}; a key begins with one value"));
+        }
+    }
+    Ok(args.has("initial").then_some(initial))
+}
+
+/// Remarks on the assumptions that a violation rests on. With a `budget`, it looks for initial values.
+fn assumptions(recording: &Recording, report: &Report, budget: Option<Budget>) -> String {
+    let mut text = String::new();
+    if recording.has_assumed_refusals && report.counterexample.iter().flat_map(|it| &it.parts).any(|part| part.operation.is_refused()) {
+        text += "A :fail of a :cas counts as a failed comparison. If it may mean other failures too, give --failed-cas ignored.\n";
+    }
+    if let Some(InitialValues { default, keys }) = budget.and_then(|budget| recording.missing_initial_values(budget)) {
+        let is_plain = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "=:/._-".contains(c));
+        let quoted =
+            |text: String| if is_plain(&text) { text } else { format!("'{}'", text.replace('\'', "'\\''").replace(char::is_control, "?")) };
+        let values = default.into_iter().chain(keys.iter().map(|(key, value)| format!("{key}={value}")));
+        let flags: String = values.map(|value| format!(" --initial {}", quoted(value))).collect();
+        text += &format!("This assumes that keys begin without a value. The history is linearizable with{flags}\n");
+    }
+    text
 }
 
 /// Checks histories and prints verdicts as the flags say.
@@ -25,39 +77,53 @@ pub struct HistoryChecker<'a> {
     json: bool,
     html: Option<&'a str>,
     budget: Option<Budget>,
+    has_strict_stale_reads: bool,
     worst: Option<Verdict>,
 }
 
 impl<'a> HistoryChecker<'a> {
-    /// Configured by `--format`, `--html` and `--budget`.
+    /// Configured by `--format`, `--html`, `--budget` and `--stale-reads`.
     pub fn new(args: &'a Args) -> Result<HistoryChecker<'a>, String> {
-        Ok(HistoryChecker { json: json_of(args)?, html: page_path(args)?, budget: args.number("budget")?.map(Budget::of), worst: None })
+        let (json, html, budget) = (json_of(args)?, page_path(args)?, args.number("budget")?.map(Budget::of));
+        let has_strict_stale_reads = args.one_of("stale-reads", &["allowed", "strict"])? == "strict";
+        Ok(HistoryChecker { json, html, budget, has_strict_stale_reads, worst: None })
     }
 
-    /// Checks the recording in the file `name`, and prints the verdict.
-    pub fn check(&mut self, name: &str, recording: &Recording) -> Result<(), Failure> {
+    /// Checks the recording in the file `name`, and prints the verdict and the caller's `remarks` on it.
+    pub fn check(
+        &mut self,
+        name: &str,
+        mut recording: Recording,
+        remarks: impl Fn(&Recording, &Report, Budget) -> String,
+    ) -> Result<(), Failure> {
+        recording.has_strict_stale_reads = self.has_strict_stale_reads;
         let budget = self.budget.unwrap_or(Budget::for_recording(recording.history.operations.len()));
-        terminal::progress(&[format!("checking {} operations of {name}", recording.history.operations.len())]);
-        let report = recording.check(budget);
+        terminal::progress(&[format!("checking {} of {name}", counted(recording.history.operations.len(), "operation"))]);
+        let (report, staleness) = (recording.check(budget), Staleness::of(&recording.history));
         let (verdict, mut text) = (report.verdict(), report.to_string());
-        let shown = || report.counterexample.iter().flat_map(|example| &example.parts);
         if verdict == Verdict::Unknown {
             text += &format!("Try --budget {}, or record fewer clients for each key.\n", budget.steps.saturating_mul(4));
-        } else if recording.has_assumed_refusals && shown().any(|part| part.operation.is_refused()) {
-            text += "A :fail of a :cas counts as a failed comparison. If it may mean other failures too, give --failed-cas ignored.\n";
         }
+        if staleness.reads > 0 {
+            let is_allowed = !self.has_strict_stale_reads && !staleness.outdated.is_empty();
+            text += &format!("{staleness}{}\n", if is_allowed { " That is allowed, unless you give --stale-reads strict." } else { "" });
+        }
+        text += &remarks(&recording, &report, budget);
+        let [median, p99, max] = [50, 99, 100].map(|percent| staleness.percentile(percent) as f64 / 1e9);
         terminal::print(match self.json {
             false => format!("{name}: {text}"),
             true => json!({
                 "file": name, "verdict": word(verdict), "operations": report.operations, "keys": report.keys, "steps": report.steps,
-                "counterexample": shown().map(|part| part.at).collect::<Vec<_>>(), "text": text,
+                "counterexample": report.counterexample.iter().flat_map(|it| &it.parts).map(|part| part.at).collect::<Vec<_>>(),
+                "stale_reads": {"answered": staleness.reads, "out_of_date": staleness.outdated.len(), "median": median, "p99": p99, "max": max},
+                "text": text,
             })
             .to_string(),
         });
         let is_worse = self.worst.is_none_or(|worst| worst != verdict && worst != Verdict::Illegal && verdict != Verdict::Linearizable);
         if is_worse {
             self.worst = Some(verdict);
-            self.html.map_or(Ok(()), |path| write_page(path, &Page::of(name, recording, &report)))?;
+            self.html.map_or(Ok(()), |path| write_page(path, &Page { text, ..Page::of(name, &recording, &report) }))?;
         }
         Ok(())
     }

@@ -32,11 +32,19 @@ const LOG: Flag = Flag { name: "log", value: "NODE=LEVEL", about: "Print the log
 
 const HTML: Flag = Flag { name: "html", value: "FILE", about: "Write an HTML timeline that marks the violation." };
 const BUDGET: Flag = Flag { name: "budget", value: "STEPS", about: "Step limit of the linearizability search. Default: about 250000000." };
+const STALE_READS: Flag =
+    Flag { name: "stale-reads", value: "allowed|strict", about: "strict: stale reads must be linearizable too. Default: allowed." };
 
 const OF_HISTORY: &[Flag] = &[
     HTML,
     BUDGET,
-    Flag { name: "failed-cas", value: "refused|ignored", about: "Whether Jepsen's :fail of a :cas means that the comparison failed." },
+    Flag {
+        name: "failed-cas",
+        value: "ignored|refused",
+        about: "refused: Jepsen's :fail of a :cas means that the comparison failed. Default: ignored.",
+    },
+    Flag { name: "initial", value: "[KEY=]VALUE", about: "The value that all keys, or one, begin with. May be repeated. Default: none." },
+    STALE_READS,
     FORMAT,
 ];
 
@@ -50,7 +58,7 @@ const OF_LIVE: &[Flag] = &[
     Flag { name: "binary", value: "PATH", about: "With --start: the server binary. Default: this program, or etcd." },
     Flag { about: "With --start: enable a deliberate bug, such as unproven-reads.", ..PLANT },
     Flag { name: "workload", value: "NAME", about: "keys, transactions or locks. Default: keys." },
-    Flag { name: "clients", value: "N", about: "Concurrent clients. Default: 12, or two per agent." },
+    Flag { name: "clients", value: "N", about: "Concurrent clients. Default: five per agent, and at least 15." },
     Flag { name: "keys", value: "N", about: "Number of keys. Default: 4." },
     Flag { name: "rate", value: "N", about: "Requests per second, over all clients. Default: 500." },
     Flag { name: "timeout", value: "TIME", about: "Request timeout. Default: 2s." },
@@ -59,7 +67,8 @@ const OF_LIVE: &[Flag] = &[
     Flag { name: "ca-file", value: "FILE", about: "CA certificate for https addresses. Default: CONSUL_CACERT." },
     Flag { name: "client-cert", value: "FILE", about: "Client certificate for mTLS. Default: CONSUL_CLIENT_CERT." },
     Flag { name: "client-key", value: "FILE", about: "Key of the client certificate. Default: CONSUL_CLIENT_KEY." },
-    Flag { name: "history", value: "FILE", about: "File for the recorded history. Default: history-NUMBER.jsonl." },
+    Flag { name: "history", value: "FILE", about: "File for the recorded history. Default: a new one in the temporary directory." },
+    STALE_READS,
     HTML,
     BUDGET,
     FORMAT,

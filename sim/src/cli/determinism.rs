@@ -1,6 +1,7 @@
 //! `cargo sim determinism`: checks that runs are reproducible.
 
 use super::{Args, Exit, Failure, in_turn, scenarios_of, terminal};
+use crate::checker::counted;
 use crate::harness::Report;
 use crate::harness::report::DEFAULT_SCENARIO;
 use crate::harness::run::ViewOptions;
@@ -78,7 +79,7 @@ fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<boo
     // One number to compare with another build or host.
     let all = crate::record::trace::digest(format!("{first:?}").as_bytes());
     let events: u64 = first.values().map(|(_, events)| events).sum();
-    terminal::print(format!("{name}: {total} seeds, {events} events each time, hash of all {all:032x}"));
+    terminal::print(format!("{name}: {}, {events} events each time, hash of all {all:032x}", counted(total as usize, "seed")));
     Ok(first == again && first == there)
 }
 

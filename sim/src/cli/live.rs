@@ -3,7 +3,7 @@
 use super::check::HistoryChecker;
 use super::choice::planted_of;
 use super::{Args, Exit, Failure, terminal};
-use crate::checker::{Outcome, Recording};
+use crate::checker::{Outcome, Recording, counted};
 use crate::live::{self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, Settings, StatusLine, Target, Workload};
 use muster::config::TlsFiles;
 use muster::runtime::Runtime;
@@ -26,10 +26,12 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         live::enter_own_network().map_err(Failure::File)?;
     }
     // Fail early on an unwritable file, but keep an old history until there is a new one.
-    let path = args.text("history").map_or_else(|| format!("history-{seed}.jsonl"), str::to_owned);
+    let temporary = || std::env::temp_dir().join(format!("muster-history-{seed}.jsonl")).display().to_string();
+    let path = args.text("history").map_or_else(temporary, str::to_owned);
     let unwritable = |e: std::io::Error| Failure::File(format!("{path}: {e}; name another file with --history"));
     let is_new = !std::path::Path::new(&path).exists();
-    File::options().create(true).append(true).open(&path).map_err(unwritable)?;
+    // Others may write to the temporary directory, so a file that is already there is not ours.
+    File::options().create(true).create_new(!args.has("history")).append(true).open(&path).map_err(unwritable)?;
     let recording = live::record(&settings, target, &tell).map_err(|reason| {
         is_new.then(|| std::fs::remove_file(&path));
         Failure::File(reason)
@@ -39,7 +41,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     if recording.history.operations.iter().all(|operation| operation.returned().is_none()) {
         return Err(Failure::File("no request was answered, so there is nothing to check".to_owned()));
     }
-    check.check(&path, &recording)?;
+    check.check(&path, recording, |_, _, _| String::new())?;
     kept.map_err(unwritable)?;
     Ok(check.ending())
 }
@@ -55,7 +57,8 @@ fn summary(recording: &Recording) -> String {
     let operations = &recording.history.operations;
     let [failed, unknown] = [Outcome::Failed, Outcome::Unknown].map(|it| operations.iter().filter(|other| other.outcome == it).count());
     let (all, faults) = (operations.len(), recording.faults.len());
-    format!("{all} requests: {} answered, {failed} failed, {unknown} with an unknown outcome. Faults: {faults}", all - failed - unknown)
+    let (requests, answered) = (counted(all, "request"), all - failed - unknown);
+    format!("{requests}: {answered} answered, {failed} failed, {unknown} with an unknown outcome. Faults: {faults}")
 }
 
 fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> Result<u32, String> {
@@ -133,7 +136,7 @@ fn settings(args: &Args, api: Api, faults: Vec<LiveFault>, target: &Target, seed
         api,
         access: Access { token, tls, timeout: time("timeout", 2)? },
         workload,
-        clients: count(args, "clients", (2 * agents).clamp(12, 200), 1..=200)?,
+        clients: count(args, "clients", (5 * agents).clamp(15, 200), 1..=200)?,
         prefix: format!("{}/{seed}/", prefix.trim_matches('/')).trim_start_matches('/').to_owned(),
         keys: count(args, "keys", 4, 1..=100)?,
         rate: count(args, "rate", 500, 1..=100_000)?,

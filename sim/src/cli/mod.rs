@@ -173,8 +173,14 @@ fn usage() -> String {
 fn usage_of(command: &Command) -> String {
     let mut text = format!("Usage: {} {} {}\n  {}\n\n", invocation(), command.name, command.words, command.about);
     for flag in command.flags {
-        text.push_str(&format!("  --{:<24} {}\n", format!("{} {}", flag.name, flag.value), flag.about));
+        text.push_str(&format!("  --{:<26} {}\n", format!("{} {}", flag.name, flag.value), flag.about));
     }
     let program = invocation().replace("cargo sim", "cargo sim --");
-    format!("{text}\nExample: {program} {} {}\n{EXIT_CODES}", command.name, command.example)
+    let codes = match command.name.split(' ').next() {
+        Some("check") => "Exit codes: 0 linearizable, 1 not linearizable, 2 bad flags, a bad file or no cluster, 6 undecided",
+        Some("play") => "Exit codes: 0 as expected, 1 an expectation is not met or a run failed, 2 bad flags or a bad file",
+        Some("determinism") => "Exit codes: 0 identical, 2 bad flags, 3 nondeterminism",
+        _ => "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file",
+    };
+    format!("{text}\nExample: {program} {} {}\n{codes}", command.name, command.example)
 }

@@ -21,7 +21,11 @@ pub enum Workload {
 
 words!(Workload, "a workload"; "keys" => Keys, "transactions" => Transactions, "locks" => Locks);
 
-/// Delay after a request without a response. Each such write makes the search longer.
+/// The clients of an agent take these parts in turn: `None` does everything, the others only read in one mode. At a
+/// partitioned agent a write or a consistent read blocks until its timeout, while the other modes may still be served.
+const READS_ONLY: [Option<Mode>; 5] = [None, Some(Mode::Default), Some(Mode::Stale), None, Some(Mode::Consistent)];
+
+/// Delay after a write without a response. Each such write makes the search longer.
 const BACK_OFF: Duration = Duration::from_millis(250);
 
 struct Client<'a> {
@@ -49,7 +53,7 @@ pub async fn work(run: &LiveRun<'_>, number: u32) {
         let (key, action) = client.choose();
         let operation = run.perform(number, &mut connection, key, action).await;
         client.learn(&operation);
-        if operation.returned().is_none() {
+        if operation.returned().is_none() && operation.action.writes() {
             run.pause(BACK_OFF).await;
         }
     }
@@ -71,16 +75,18 @@ impl Client<'_> {
 
     fn choose(&mut self) -> (Arc<str>, Action) {
         let (key, settings) = (self.key(), self.run.settings);
-        // Every second client of an agent only reads: a writer would spend a partition blocked on its write.
-        let only_reads = (self.number as usize / self.run.endpoints.len()) % 2 == 1;
-        let action = match settings.workload {
-            Workload::Locks if only_reads => Action::on_key(&key, [Verb::Read(None), Verb::ReadHolder(None)]),
-            Workload::Locks => return self.lock(key),
-            Workload::Transactions if self.rng.chance(400_000) => self.transaction(&key, only_reads),
-            _ if only_reads || self.rng.chance(350_000) => {
+        let reads_only = READS_ONLY[self.number as usize / self.run.endpoints.len() % READS_ONLY.len()];
+        let action = match (settings.workload, reads_only) {
+            (Workload::Locks, Some(Mode::Default | Mode::Consistent)) => Action::on_key(&key, [Verb::Read(None), Verb::ReadHolder(None)]),
+            (Workload::Locks, _) => return self.lock(key),
+            (Workload::Transactions, None | Some(Mode::Consistent)) if self.rng.chance(400_000) => {
+                self.transaction(&key, reads_only.is_some())
+            }
+            (_, Some(mode)) => Action::Get { mode },
+            _ if self.rng.chance(350_000) => {
                 Action::Get { mode: self.rng.weighted([(2, Mode::Default), (1, Mode::Consistent), (1, Mode::Stale)]) }
             }
-            Workload::Keys | Workload::Transactions => self.write(&key),
+            (Workload::Keys | Workload::Transactions, None) => self.write(&key),
         };
         (key, action)
     }

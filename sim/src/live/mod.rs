@@ -209,7 +209,9 @@ impl LiveRun<'_> {
         if operation.returned().is_some() && operation.is_linearizable() {
             self.answers.set((at, self.answers.get().1 + 1));
         }
-        self.recording.borrow_mut().history.operations.push(operation.clone());
+        let Recording { history, abandoned, .. } = &mut *self.recording.borrow_mut();
+        abandoned.extend(operation.returned().is_none().then_some((history.operations.len(), at)));
+        history.operations.push(operation.clone());
         operation
     }
 
@@ -235,7 +237,8 @@ impl LiveRun<'_> {
     async fn wait_for_cluster(&self, victims: &mut Victims) -> Result<(), String> {
         loop {
             let tries = (0..self.endpoints.len()).map(|to| async move {
-                let (mut connection, key) = (self.connect(to), self.key(0));
+                // A probe that times out may still take effect during the run, so no client uses its key.
+                let (mut connection, key) = (self.connect(to), format!("{}probe", self.settings.prefix).into());
                 self.try_out(&mut connection, &key).await.map_err(|failure| format!("{}: {}", connection.name(), failure.reason))
             });
             let problems: Vec<String> = join_all(tries).await.into_iter().filter_map(Result::err).collect();
