@@ -1,6 +1,7 @@
 //! The simulator's command line, as an engineer uses it.
 
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
@@ -22,6 +23,18 @@ fn sim(line: &str, code: i32) -> String {
 
 fn json(line: &str, code: i32) -> Value {
     serde_json::from_str(&sim(&format!("{line} --format json"), code)).unwrap()
+}
+
+/// The input of a page's script.
+fn page(name: &str) -> Value {
+    let html = std::fs::read_to_string(format!("{DIRECTORY}/{name}")).unwrap();
+    serde_json::from_str(html.split_once("application/json\">").unwrap().1.split_once("</script>").unwrap().0).unwrap()
+}
+
+/// The names of a page's lanes that have a bar of this shade.
+fn lanes_with(page: &Value, shade: &str) -> BTreeSet<String> {
+    let lanes = page["bars"].as_array().unwrap().iter().filter(|bar| bar[3] == shade).filter_map(|bar| bar[0].as_u64());
+    lanes.map(|lane| page["lanes"][lane as usize][0].as_str().unwrap().to_owned()).collect()
 }
 
 /// Writes the manual's example with more lines at its end.
@@ -50,6 +63,10 @@ fn a_wrong_run_leaves_a_plan_that_runs_the_same() {
     let file = run["plan"].as_str().unwrap();
     assert_eq!(json(&format!("replay {file}"), 1)["trace_hash"], run["trace_hash"]);
     sim(&format!("replay {file} --plant none"), 0);
+    let told = sim("run --plant damage-as-tail --seed 1 --out left", 1);
+    let hint = told.lines().find_map(|line| line.strip_prefix("  page:   cargo sim ")).unwrap_or_else(|| panic!("{told}"));
+    sim(hint, 1);
+    assert!(page(hint.rsplit(' ').next().unwrap())["bars"].as_array().unwrap().iter().any(|bar| bar[3] == "down"));
     let junit = sim("run --plant damage-as-tail --seeds 1..3 --format junit --out left", 1);
     assert!(junit.contains(r#"tests="2" failures="2""#) && junit.contains(r#"<failure type="F9-damage-is-refused""#), "{junit}");
 }
@@ -65,7 +82,8 @@ fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
     assert!(small["shrunk"]["to"]["faults"].as_u64() <= Some(1) && small["shrunk"]["to"]["operations"] == 2, "{small}");
     let told = sim("explain noisy-shrunk.plan", 1);
     assert!(
-        told.lines().count() <= 20 && ["K2-real-time-order", "PUT /v1/kv/w/0", "leads term"].iter().all(|it| told.contains(it)),
+        told.lines().count() <= 20
+            && ["K2-real-time-order", "PUT /v1/kv/w/0", "s  client 1 asked", "leads term"].iter().all(|it| told.contains(it)),
         "{told}"
     );
 }
@@ -121,7 +139,7 @@ fn a_history_is_checked_by_either_command_and_its_exit_code_is_the_verdict() {
         std::fs::write(format!("{DIRECTORY}/{name}"), format!("{log}{end}\n")).unwrap();
     }
     assert!(sim("check history right.log", 0).contains("Right: "));
-    assert!(sim("check right.log wrong.log --html wrong.html", 1).contains("b has no place: get: nothing"));
+    assert!(sim("check right.log wrong.log --html wrong.html", 1).contains("b has no place: :read nil"));
     assert!(std::fs::read_to_string(format!("{DIRECTORY}/wrong.html")).unwrap().contains("wrong.log: WRONG"));
     assert!(sim("check history wrong.log --budget 1", 6).contains("Try --budget 4"));
     assert!(sim("check right.log --html ./right.log", 2).contains("would overwrite"));
@@ -131,13 +149,40 @@ fn a_history_is_checked_by_either_command_and_its_exit_code_is_the_verdict() {
 }
 
 #[test]
+fn a_verdict_names_its_assumptions_and_flags_change_them() {
+    let log = "0 :invoke :read nil\n0 :ok :read 0\n0 :invoke :cas [0 1]\n0 :fail :cas [0 1]\n";
+    std::fs::write(format!("{DIRECTORY}/assumed.log"), log).unwrap();
+    assert!(sim("check assumed.log", 1).contains("The history is linearizable with --initial 0\n"));
+    assert!(sim("check assumed.log --initial register=0", 0).contains("1 :cas operation ended in :fail"));
+    assert!(sim("check assumed.log --initial 0 --failed-cas refused", 1).contains("give --failed-cas ignored"));
+    assert!(sim("check assumed.log --initial x=0", 2).contains("--initial: key \"x\" must be one of the history's: register"));
+    assert!(sim("check assumed.log --initial 0 --initial 1", 2).contains("--initial \"1\" must not replace \"0\""));
+    let after_missing = command("check missing.log assumed.log").output().unwrap();
+    assert!(after_missing.status.code() == Some(2) && after_missing.stdout.starts_with(b"assumed.log: NOT"), "{after_missing:?}");
+    assert!(sim("check history -h", 0).contains("1 not linearizable"));
+}
+
+#[test]
+fn stale_reads_are_measured_and_fail_only_a_strict_check() {
+    let lines = r#"{"client":1,"key":"k","op":"put","value":"a","invoked":0,"outcome":"ok","returned":1000000000}
+{"client":2,"key":"k","op":"get","mode":"stale","invoked":3500000000,"outcome":"ok","returned":3600000000}"#;
+    std::fs::write(format!("{DIRECTORY}/stale.jsonl"), lines).unwrap();
+    let stale = &json("check stale.jsonl", 0)["stale_reads"];
+    assert!(stale["out_of_date"] == 1 && stale["max"] == 2.5, "{stale}");
+    assert!(sim("check stale.jsonl --stale-reads strict", 1).contains("Out of date: 1 of 1 stale read, by 2.5s"));
+}
+
+#[test]
 fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_runs_the_same() {
     write_example("drawn.plan", "");
     assert_eq!(json("replay drawn.plan --html drawn.html", 1)["trace_hash"], json("replay drawn.plan", 1)["trace_hash"]);
-    let page = std::fs::read_to_string(format!("{DIRECTORY}/drawn.html")).unwrap();
+    let html = std::fs::read_to_string(format!("{DIRECTORY}/drawn.html")).unwrap();
     for part in ["leader, term 2", "Raft or RPC", "gossip, ", "block n", "\"violation\",\"get: nothing", "K2-real-time-order"] {
-        assert!(page.contains(part), "{part}");
+        assert!(html.contains(part), "{part}");
     }
+    let page = page("drawn.html");
+    assert!(lanes_with(&page, "fault").is_subset(&lanes_with(&page, "leader")) && lanes_with(&page, "fault").len() == 1);
+    assert_eq!(Vec::from_iter(lanes_with(&page, "violation")), ["client 1"]);
 }
 
 #[test]
@@ -148,9 +193,13 @@ fn a_scenario_is_run_with_the_users_configuration_and_held_against_its_expectati
     let new_leader = |multiplier: u8, code| {
         let config = format!("bind_addr = \"192.0.2.1\"\nretry_join = [\"elsewhere\"]\nperformance {{ raft_multiplier = {multiplier} }}");
         std::fs::write(format!("{DIRECTORY}/slow.hcl"), config).unwrap();
-        let played = json("play story.toml", code);
+        let played = json("play story.toml --html story.html", code);
         assert!(played["requests"][0]["unavailable"]["max"].as_f64() > Some(0.4) && played["elections"]["max"] == 1.0, "{played}");
         played["new_leader"]["median"].as_f64().unwrap()
     };
     assert!(new_leader(10, 1) > new_leader(5, 0));
+    let page = page("story.html");
+    assert!(page["title"] == "story.toml: as expected" && page["text"].as_str().unwrap().contains("time to a new leader"));
+    assert!(lanes_with(&page, "answered").contains("zone a, write") && lanes_with(&page, "unjudged").contains("zone a, dns"));
+    assert!(lanes_with(&page, "paused").len() == 1 && lanes_with(&page, "paused") == lanes_with(&page, "fault"));
 }

@@ -53,6 +53,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         terminal::print(format!("{}\n\nbefore: {}\nafter:  {}", explain(&report).join("\n"), first.plan.size(), report.plan.size()));
         let more = if is_finished { "" } else { "; shrink that file to continue" };
         terminal::print(format!("written to {} after {} s{more}", path.display(), passed().as_secs()));
+        terminal::print(format!("page: {}", report.page_command()));
     }
     Ok(Exit::Violation)
 }

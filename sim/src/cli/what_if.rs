@@ -3,6 +3,7 @@
 use super::check::{page_path, write_page};
 use super::choice::{jobs_of, json_of};
 use super::{Args, Exit, Failure, terminal};
+use crate::checker::page::Page;
 use crate::tools::parallel;
 use crate::tools::what_if::{self, SHIPPED, WhatIf, WhatIfStats};
 use std::path::Path;
@@ -35,7 +36,8 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     });
     terminal::print(if json { figures.json().to_string() } else { figures.table() });
     if let Some((path, page)) = html.zip(page) {
-        write_page(path, &page)?;
+        let title = format!("{word}: {}", if figures.is_as_expected() { "as expected" } else { "NOT as expected" });
+        write_page(path, &Page { title, text: format!("{}\n\n{}", figures.table(), page.text), ..page })?;
     }
     Ok(Exit::of(figures.is_as_expected()))
 }

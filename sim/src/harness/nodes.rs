@@ -1,5 +1,6 @@
 //! The lifecycle of hosts and their processes.
 
+use crate::checker::page::Shade;
 use crate::harness::fault::{DEATHS, is_under};
 use crate::harness::run::current_plan;
 use crate::record::{Crash, Entry, Fault, HostId};
@@ -249,6 +250,13 @@ impl Nodes {
 
     fn set(&self, host: HostId, condition: Condition) {
         self.change(host, |node| node.condition = condition);
+        let halt = match condition {
+            Condition::Running => None,
+            Condition::Frozen => Some((Shade::Paused, "paused")),
+            Condition::Suspended => Some((Shade::Paused, "suspended")),
+            Condition::Dead => Some((Shade::Down, "down")),
+        };
+        world::with(|w| world::timeline::halt(w, host, halt));
     }
 }
 

@@ -103,13 +103,19 @@ impl Report {
         format!("seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x} {}", self.plan.seed, counts.join(" "))
     }
 
-    /// The first violations, and the commands to replay and shrink the run.
+    /// The command that draws the run as a page.
+    pub fn page_command(&self) -> String {
+        format!("{} replay {} --html {}.html", invocation(), self.arguments(), self.name())
+    }
+
+    /// The first violations, and the commands to replay, draw and shrink the run.
     pub fn explanation(&self) -> String {
         let mut lines: Vec<String> = self.violations.iter().take(SHOWN).map(|it| format!("  seed {}: {it}\n", self.plan.seed)).collect();
         lines.extend((self.violations.len() > SHOWN).then(|| format!("  and {} more\n", self.violations.len() - SHOWN)));
         format!(
-            "{}  repeat: {sim} replay {run}\n  next:   {sim} shrink {run}\n",
+            "{}  repeat: {sim} replay {run}\n  page:   {}\n  next:   {sim} shrink {run}\n",
             lines.concat(),
+            self.page_command(),
             sim = invocation(),
             run = self.arguments()
         )

@@ -4,7 +4,8 @@ use crate::harness::Report;
 use crate::plan::Plan;
 use crate::plan::planted::Planted;
 use crate::record::{PlanSyntax, Violation};
-use crate::world::Topic;
+use crate::world::{JournalEntry, Topic};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,11 +46,14 @@ pub fn explain(report: &Report) -> Vec<String> {
 
 /// At most `room` events before the violation, in the order of time, and how many there were.
 ///
-/// Faults, events of the cluster and requests alternate. Of each, it prefers the latest that share a node, a key or a
-/// value with the violation or are still active.
+/// Faults, events of the cluster and requests alternate. Of each, it prefers the latest that share a client, a node, a
+/// key or a value with the violation or are still active. Elections come before other events of the cluster.
 fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, String)>, usize) {
-    let named: Vec<&str> = names(violation.message.lines().next().unwrap_or_default()).collect();
-    let shares = |text: &str| names(text).filter(|name| named.iter().any(|it| name == it || name.ends_with(&format!("/{it}")))).count();
+    let sentence = violation.message.lines().next().unwrap_or_default();
+    // The checker's sentence may name only the key, and its counterexample the clients and values.
+    let named: BTreeSet<String> = names(if violation.id == "K1-linearizable" { &violation.message } else { sentence });
+    let shares =
+        |text: &str| names(text).iter().filter(|name| named.iter().any(|it| *name == it || name.ends_with(&format!("/{it}")))).count();
     let mut faults = Vec::new();
     for injected in report.footprint.injected.iter().filter(|injected| injected.from <= violation.at) {
         let lasted =
@@ -58,10 +62,15 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
         let text = format!("fault: {}, {end}", injected.fault.words());
         faults.push((usize::from(lasted.is_none()) + shares(&text).min(1), injected.from, text));
     }
+    let weight = |entry: &JournalEntry| match entry.topic {
+        // A violation has the time of the request that shows it.
+        Topic::Request => shares(&entry.text) + usize::from(entry.at == violation.at) * named.len(),
+        Topic::Cluster => usize::from(entry.text.contains(" leads term ")),
+        Topic::Fault | Topic::Script | Topic::Vote | Topic::Log => 0,
+    };
     let of = |topic: Topic| {
-        let before = report.footprint.journal.iter().filter(move |happening| happening.topic == topic && happening.at <= violation.at);
-        before
-            .map(move |happening| (if topic == Topic::Request { shares(&happening.text) } else { 0 }, happening.at, happening.text.clone()))
+        let before = report.footprint.journal.iter().filter(move |entry| entry.topic == topic && entry.at <= violation.at);
+        before.map(|entry| (weight(entry), entry.at, entry.text.clone()))
     };
     faults.extend(of(Topic::Script));
     // Client requests cannot cause a wrong vote.
@@ -77,12 +86,15 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
     (chosen, all)
 }
 
-/// The words that may be nodes, keys, values, IDs or indexes: `n3`, `w/1`, `4-17`.
-fn names(text: &str) -> impl Iterator<Item = &str> {
+/// What may be nodes, keys, values, IDs, indexes or clients: `n3`, `w/1`, `4-17`, `index 7`, `client 2`.
+fn names(text: &str) -> BTreeSet<String> {
+    let text = text.replace('@', "index ").replace("cas=", "index ");
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/-".contains(c));
-    let is_name =
-        |(before, word): &(&str, &str)| word.contains(|c: char| c.is_ascii_digit()) && (*before == "index" || word.parse::<u64>().is_err());
-    [""].into_iter().chain(words.clone()).zip(words).filter(is_name).map(|(_, word)| word)
+    let name = |(before, word): (&str, &str)| match word.parse::<u64>() {
+        Ok(_) => matches!(before, "index" | "client").then(|| format!("{before} {word}")),
+        Err(_) => word.contains(|c: char| c.is_ascii_digit()).then(|| word.to_owned()),
+    };
+    [""].into_iter().chain(words.clone()).zip(words).filter_map(name).collect()
 }
 
 fn seconds(nanos: u64) -> String {

@@ -43,6 +43,9 @@ impl World {
     /// Adds an entry for something that began at `at` and ends now.
     pub fn note_since(&mut self, at: u64, topic: Topic, text: String) {
         self.trace.print(self.now(), SUPERVISOR.0, format_args!("{text}"));
+        if topic == Topic::Script {
+            super::timeline::scripted(self, at, &text);
+        }
         self.journal.push(JournalEntry { at, topic, text });
     }
 

@@ -2,10 +2,10 @@
 
 use crate::checker::page::{Bar, Lane, Message, Page, Shade};
 use crate::checker::{self, FaultSpan, History, Nanos};
-use crate::record::{HostId, InjectedFault, PlanSyntax, Violation};
+use crate::record::{HostId, InjectedFault, PlanSyntax, SUPERVISOR, Violation};
 use crate::world::{self, World};
 use muster::raft::RaftRole;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A page shows far fewer, but which ones is not known until the run ends.
 const MAX_MESSAGES: usize = 2_000_000;
@@ -18,15 +18,40 @@ pub struct Timeline {
     page: Page,
     /// The bar of each server's latest role.
     roles: BTreeMap<HostId, usize>,
-    /// KV requests. The history replaces them, if there is one.
-    of_keys: Vec<Bar>,
+    /// The bar of each host that is down or paused.
+    halts: BTreeMap<HostId, usize>,
+    /// Requests that no history has replaced.
+    requests: Vec<Bar>,
+    /// The numbered clients of each host.
+    clients: BTreeMap<HostId, BTreeSet<u32>>,
+    /// The hosts of faults that are injected link by link, by the fault's position among the injected ones.
+    targets: BTreeMap<usize, Vec<HostId>>,
     /// Display names for hosts such as `n1`.
     names: BTreeMap<String, String>,
 }
 
+impl Timeline {
+    fn lane(&self, host_id: HostId) -> Lane {
+        let name = host_id.to_string();
+        Lane::Node(self.names.get(&name).cloned().unwrap_or(name))
+    }
+
+    /// The lanes that show what strikes a host: those of its clients, and its own unless that is otherwise empty.
+    fn lanes(&self, host_id: HostId, drawn: &BTreeSet<Lane>) -> Vec<Lane> {
+        let clients = self.clients.get(&host_id);
+        let own = Some(self.lane(host_id)).filter(|lane| clients.is_none() || drawn.contains(lane));
+        clients.into_iter().flatten().copied().map(Lane::Client).chain(own).collect()
+    }
+
+    /// A fault's words with the display names of its hosts.
+    fn named(&self, words: &str) -> String {
+        let name = |word: &str| self.names.get(word).map_or(word, String::as_str).to_owned();
+        words.split(' ').map(|list| list.split(',').map(name).collect::<Vec<_>>().join(", ")).collect::<Vec<_>>().join(" ")
+    }
+}
+
 fn lane(world: &World, host_id: HostId) -> Lane {
-    let name = host_id.to_string();
-    Lane::Node(world.timeline.as_ref().and_then(|timeline| timeline.names.get(&name).cloned()).unwrap_or(name))
+    world.timeline.as_ref().map_or_else(|| Lane::Node(host_id.to_string()), |timeline| timeline.lane(host_id))
 }
 
 /// Sets the display name of a host.
@@ -68,26 +93,74 @@ pub fn role(world: &mut World, host_id: HostId, role: RaftRole, term: u64) {
     page.bars.push(Bar { lane, asked: None, from: now, to: Some(now), shade, text });
 }
 
-/// Records a finished request. `text` describes it and its response.
-pub fn request(world: &mut World, (from, to): (HostId, HostId), sent: Nanos, status: Option<u16>, text: String) {
-    let shade = if status.is_some_and(|status| status < 500) { Shade::Unjudged } else { Shade::Unknown };
-    let bar = Bar { lane: lane(world, from), asked: Some(lane(world, to)), from: sent, to: Some(world.now()), shade, text };
-    if let Some(timeline) = &mut world.timeline {
-        if bar.text.contains("/v1/kv/") { &mut timeline.of_keys } else { &mut timeline.page.bars }.push(bar);
+/// Records that a host's process is down or paused from now on; with `None`, that it runs.
+pub fn halt(world: &mut World, host_id: HostId, halt: Option<(Shade, &str)>) {
+    let now = world.now();
+    let Some(timeline) = &mut world.timeline else { return };
+    if let Some(at) = timeline.halts.remove(&host_id) {
+        timeline.page.bars[at].to = Some(now);
+    }
+    if let Some((shade, text)) = halt {
+        // Roles are sampled, so the last one lasted until now.
+        if let Some(role) = timeline.roles.remove(&host_id).map(|at| &mut timeline.page.bars[at]) {
+            role.to = role.to.map(|seen| if now - seen < UNSEEN { now } else { seen });
+        }
+        timeline.halts.insert(host_id, timeline.page.bars.len());
+        timeline.page.bars.push(Bar { lane: timeline.lane(host_id), asked: None, from: now, to: None, shade, text: text.to_owned() });
     }
 }
 
-/// Adds a checked history.
+/// Records an action of a scenario's script as a fault, in the lane of the host that its text begins with.
+pub fn scripted(world: &mut World, at: Nanos, text: &str) {
+    let Some(timeline) = &mut world.timeline else { return };
+    match text.split(' ').next().and_then(|word| HostId::from_words(word).ok()).map(|host_id| timeline.lane(host_id)) {
+        Some(lane) => {
+            timeline.page.bars.push(Bar { lane, asked: None, from: at, to: Some(at), shade: Shade::Fault, text: text.to_owned() })
+        }
+        None => timeline.page.faults.push(FaultSpan { fault: text.to_owned(), from: at, to: Some(at) }),
+    }
+}
+
+/// Draws the latest fault in the lanes of these hosts, if it names none itself.
+pub fn aim_last_fault(hosts: &[HostId]) {
+    world::with(|world| {
+        if let (Some(timeline), Some(last)) = (&mut world.timeline, world.injected.len().checked_sub(1)) {
+            timeline.targets.insert(last, hosts.to_vec());
+        }
+    });
+}
+
+/// Records a finished request in the lane of its host. `text` describes it and its response.
+pub fn request(world: &mut World, hosts: (HostId, HostId), sent: Nanos, status: Option<u16>, text: String) {
+    request_of(world, None, hosts, sent, status, text);
+}
+
+/// Like [`request`], but in the lane of `client` if there is one.
+pub fn request_of(world: &mut World, client: Option<u32>, (from, to): (HostId, HostId), sent: Nanos, status: Option<u16>, text: String) {
+    let now = world.now();
+    let Some(timeline) = &mut world.timeline else { return };
+    let shade = if status.is_some_and(|status| status < 500) { Shade::Unjudged } else { Shade::Unknown };
+    let lane = client.map_or_else(|| timeline.lane(from), Lane::Client);
+    client.into_iter().for_each(|client| timeline.clients.entry(from).or_default().extend([client]));
+    timeline.requests.push(Bar { lane, asked: Some(timeline.lane(to)), from: sent, to: Some(now), shade, text });
+}
+
+/// Adds a checked history. Its operations replace the requests that carried them.
 pub fn history(history: &History, report: &checker::Report) {
     world::try_with(|world| {
-        let Some(timeline) = world.timeline.as_mut().filter(|_| !history.operations.is_empty()) else { return };
-        timeline.of_keys.retain(|bar| bar.text.contains("acquire=") || bar.text.contains("release="));
-        timeline.page.add_history(history, report);
-        for bar in &mut timeline.page.bars {
+        let Some(Timeline { page, requests, names, .. }) = &mut world.timeline else { return };
+        let ends: BTreeMap<_, _> = requests.iter().map(|bar| ((bar.from, bar.asked.clone()), bar.to)).collect();
+        let (first, mut replaced) = (page.bars.len(), BTreeSet::new());
+        page.add_history(history, report);
+        for bar in &mut page.bars[first..] {
             if let Some(Lane::Node(asked)) = &mut bar.asked {
-                *asked = timeline.names.get(asked).unwrap_or(asked).clone();
+                *asked = names.get(asked).unwrap_or(asked).clone();
             }
+            let request = (bar.from, bar.asked.clone());
+            bar.to = bar.to.or(ends.get(&request).copied().flatten());
+            replaced.insert(request);
         }
+        requests.retain(|bar| !replaced.contains(&(bar.from, bar.asked.clone())));
     });
 }
 
@@ -99,11 +172,21 @@ pub fn page(
     text: String,
     violation: Option<&Violation>,
 ) -> Option<Page> {
-    let Timeline { page, of_keys, names, .. } = timeline?.clone();
-    let named =
-        |words: String| words.split([' ', ',']).map(|word| names.get(word).map_or(word, String::as_str)).collect::<Vec<_>>().join(" ");
-    let faults = injected.iter().map(|it| FaultSpan { fault: named(it.fault.words()), from: it.from, to: it.to }).collect();
+    let timeline = timeline?;
+    let mut page = Page { title, text, ..timeline.page.clone() };
+    page.bars.extend(timeline.requests.iter().cloned());
+    let drawn: BTreeSet<Lane> = page.bars.iter().flat_map(|bar| bar.asked.iter().chain([&bar.lane])).cloned().collect();
+    for (at, InjectedFault { fault, hosts, from, to }) in injected.iter().enumerate() {
+        let (text, hosts) = (timeline.named(&fault.words()), timeline.targets.get(&at).filter(|_| hosts.is_empty()).unwrap_or(hosts));
+        let lanes = hosts.iter().flat_map(|host_id| timeline.lanes(*host_id, &drawn));
+        page.bars.extend(lanes.map(|lane| Bar { lane, asked: None, from: *from, to: *to, shade: Shade::Fault, text: text.clone() }));
+        page.faults.extend(hosts.is_empty().then_some(FaultSpan { fault: text, from: *from, to: *to }));
+    }
+    for (host_id, clients) in &timeline.clients {
+        page.captions.extend(clients.iter().map(|client| (Lane::Client(*client), format!("on {}", timeline.named(&host_id.to_string())))));
+    }
+    page.captions.insert(timeline.lane(SUPERVISOR), "operators and crowds".to_owned());
     let is_of_history = violation.is_none_or(|it| it.id.starts_with('K') || it.id.contains("linearizable"));
-    let violation = page.violation.filter(|_| is_of_history).or(violation.map(|it| (it.at, it.at)));
-    Some(Page { title, text, faults, violation, bars: [page.bars, of_keys].concat(), ..page })
+    page.violation = page.violation.filter(|_| is_of_history).or(violation.map(|it| (it.at, it.at)));
+    Some(page)
 }

@@ -39,7 +39,7 @@ impl KvClient {
     pub async fn single(&mut self, key: &Arc<str>, action: Action) -> RequestResult {
         let (method, path, body) = request(key, &action);
         let invoked = now();
-        let reply = self.connection.ask(method, &path, body, self.timeout).await;
+        let reply = self.connection.of_client(self.client).ask(method, &path, body, self.timeout).await;
         let (outcome, went) = match &action {
             Action::Get { .. } => self.read(key, reply),
             _ => self.wrote(reply),
@@ -87,7 +87,9 @@ impl KvClient {
             Listing::Keys => format!("/v1/kv/{PREFIX}?keys"),
         };
         let invoked = now();
-        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), self.timeout).await else { return RequestResult::Failed };
+        let Ok(reply) = self.connection.of_client(self.client).ask(Method::GET, &path, Bytes::new(), self.timeout).await else {
+            return RequestResult::Failed;
+        };
         let parsed = match what {
             Listing::Entries => of_list(&reply),
             Listing::Keys => of_keys(&reply),
@@ -124,7 +126,9 @@ impl KvClient {
         let path = format!("/v1/kv/{key}?index={after}&wait={}ms", wait.as_millis());
         let invoked = now();
         let timeout = self.timeout + wait + wait / 16;
-        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), timeout).await else { return RequestResult::Failed };
+        let Ok(reply) = self.connection.of_client(self.client).ask(Method::GET, &path, Bytes::new(), timeout).await else {
+            return RequestResult::Failed;
+        };
         match of_read(&reply, key) {
             Ok(Outcome::Ok((found, headers))) => {
                 let (asked, wait) = (self.connection.to(), wait.as_millis() as u64 * 1_000_000);

@@ -55,6 +55,8 @@ pub enum NoReply {
 pub struct Connection {
     to: HostId,
     port: u16,
+    /// The number under which a history has its requests.
+    client: Option<u32>,
     open: Option<SendRequest<Full<Bytes>>>,
 }
 
@@ -99,13 +101,19 @@ impl Connection {
 
     /// Like [`new`](Self::new), to any HTTP server.
     pub fn to_port(to: HostId, port: u16) -> Connection {
-        Connection { to, port, open: None }
+        Connection { to, port, client: None, open: None }
+    }
+
+    /// Names the sender `client N` in the journal and on the page, as the checker does, instead of by its host.
+    pub fn of_client(&mut self, client: u32) -> &mut Connection {
+        self.client = Some(client);
+        self
     }
 
     /// Switches to `agent`. Keeps the connection if it is the same one.
     pub fn turn_to(&mut self, agent: HostId) {
         if agent != self.to {
-            *self = Connection::new(agent);
+            (self.to, self.open) = (agent, None);
         }
     }
 
@@ -137,10 +145,11 @@ impl Connection {
         if world::with(|w| w.journals_requests || w.timeline.is_some()) {
             let answer = answered.as_ref().map_or_else(|| "no answer".to_owned(), Reply::in_short);
             let took = (now() - sent) / 1_000_000;
-            let line = format!("{} asked {} {text}{}: {answer} after {took} ms", world::me(), self.to, preview(&body));
             let (me, status) = (world::me(), answered.as_ref().map(|reply| reply.status));
+            let sender = self.client.map_or_else(|| me.to_string(), |client| format!("client {client}"));
+            let line = format!("{sender} asked {} {text}{}: {answer} after {took} ms", self.to, preview(&body));
             world::with(|w| {
-                crate::world::timeline::request(w, (me, self.to), sent, status, format!("{text}: {answer}"));
+                crate::world::timeline::request_of(w, self.client, (me, self.to), sent, status, format!("{text}: {answer}"));
                 w.note_since(sent, Topic::Request, line);
             });
         }

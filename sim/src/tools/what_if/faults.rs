@@ -6,7 +6,7 @@ use crate::harness::{Cluster, RealAgent};
 use crate::record::syntax::Line;
 use crate::record::{Crash, Fault, FaultTarget, HostId};
 use crate::world::runtime::KernelWait;
-use crate::world::{self, NetworkConfig, now};
+use crate::world::{self, NetworkConfig, now, timeline};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -170,7 +170,12 @@ pub async fn inject(story: &WhatIf, cluster: &Cluster<RealAgent>) {
         }
         for event in story.events.iter().filter(|event| event.during.start == moment) {
             let hosts = event.target.hosts(leader);
-            let faults = event.faults(&hosts, story, leader).iter().map(|fault| cluster.faults.inject(fault, leader)).collect();
+            let inject = |fault: &Fault| {
+                let active = cluster.faults.inject(fault, leader);
+                timeline::aim_last_fault(&hosts);
+                active
+            };
+            let faults = event.faults(&hosts, story, leader).iter().map(inject).collect();
             running.push(ActiveEvent(event, hosts, faults));
         }
         lay_links(story, &running);

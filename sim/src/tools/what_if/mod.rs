@@ -54,9 +54,9 @@ pub fn simulate(story: &Arc<WhatIf>, seed: u64, is_drawn: bool) -> (Result<Measu
     let mut measured = simulated.value.and_then(|measured| measured);
     measured.iter_mut().for_each(|measured| measured.violations.extend(simulated.footprint.failures.iter().cloned()));
     let violation = measured.as_ref().ok().and_then(|measured| measured.violations.first());
-    let text = violation.map_or_else(|| story.about.clone(), ToString::to_string);
-    let page =
-        timeline::page(simulated.footprint.timeline.as_ref(), &simulated.footprint.injected, format!("Seed {seed}"), text, violation);
+    let (footprint, title) = (&simulated.footprint, format!("Seed {seed}"));
+    let mut page = timeline::page(footprint.timeline.as_ref(), &footprint.injected, title, String::new(), violation);
+    page.iter_mut().for_each(|page| stats::annotate(page, story, seed, &measured));
     (measured, page)
 }
 
@@ -96,7 +96,8 @@ async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
     let history = recorder.take().history;
     let report = checker::check(&history, None, Budget::default());
     timeline::history(&history, &report);
-    let violations = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal).into_iter().collect();
+    let violation = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal);
+    let violations = violation.map(|it| Violation { message: stats::with_client_names(&story, &it.message), ..it }).into_iter().collect();
     Ok(Measured { violations, ..measure::measure(begin..end, &leaders, &samples, &cluster.faults.injected()) })
 }
 

@@ -7,7 +7,7 @@ use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::record::{HostId, Prng};
 use crate::world::runtime::{JoinHandle, KernelWait};
-use crate::world::{self, now};
+use crate::world::{self, now, timeline};
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -87,23 +87,32 @@ pub fn port_of(agent: HostId) -> u16 {
 
 /// Starts all clients. They poll until `end`.
 pub fn start(story: &Arc<WhatIf>, nodes: &Nodes, recorder: &HistoryRecorder, end: Nanos) -> Vec<JoinHandle<ZoneClient>> {
-    let all = (0..story.zones.len())
-        .flat_map(|zone| story.requests.iter().map(move |request| ZoneClient { zone, request: *request, samples: Vec::new() }));
-    (1..)
-        .zip(all)
-        .map(|(client, it)| nodes.spawn(WhatIf::programs_of(it.zone), ask_until(it, client, story.clone(), recorder.clone(), end)))
-        .collect()
+    let start = |(client, (zone, request))| {
+        let probe = ZoneClient { zone, request, samples: Vec::new() };
+        nodes.spawn(WhatIf::programs_of(zone), ask_until(probe, client, story.clone(), recorder.clone(), end))
+    };
+    clients(story).map(start).collect()
+}
+
+/// The number of each client, with its zone and its kind of request.
+pub fn clients(story: &WhatIf) -> impl Iterator<Item = (u32, (usize, Request))> {
+    (1..).zip((0..story.zones.len()).flat_map(|zone| story.requests.iter().map(move |request| (zone, *request))))
 }
 
 async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<WhatIf>, recorder: HistoryRecorder, end: Nanos) -> ZoneClient {
     // Clients run beside a client agent, if their zone has one.
     let agent = story.agents.iter().filter(|it| it.zone == probe.zone).min_by_key(|it| it.is_server).expect("a zone has an agent").host;
     let mut kv_client = KvClient { client, connection: Connection::new(agent), recorder, timeout: story.timeout };
+    kv_client.connection.of_client(client);
     let mut rng = Prng::new(world::with(|w| w.seed), "probe", client.into());
     KernelWait::after(rng.duration(&(Duration::ZERO..story.every))).await;
     while now() < end {
         let (from, backoff) = (now(), KernelWait::after(story.every));
         let shown = ask(&probe, &story, &mut kv_client, &mut rng).await;
+        if probe.request == Request::Dns {
+            let (status, text) = if shown.is_some() { (Some(200), "DNS query") } else { (None, "DNS query: no answer") };
+            world::with(|w| timeline::request_of(w, Some(client), (WhatIf::programs_of(probe.zone), agent), from, status, text.to_owned()));
+        }
         probe.samples.push(Sample { from, to: now(), shown });
         backoff.await;
     }

@@ -2,7 +2,9 @@
 
 use super::file::{InWords, WhatIf};
 use super::measure::{Measured, ServiceStats};
-use super::probes::Request;
+use super::probes::{Request, clients};
+use crate::checker::counted;
+use crate::checker::page::{Lane, Page};
 use crate::record::PlanSyntax;
 use serde_json::{Value, json};
 use std::fmt::Write;
@@ -44,6 +46,36 @@ fn number(count: u64) -> String {
     count.to_string()
 }
 
+fn client_name(story: &WhatIf, (zone, request): (usize, Request)) -> String {
+    format!("zone {}, {}", story.zones[zone], request.name())
+}
+
+/// A text of the checker with each `client 3` named as in the table.
+pub fn with_client_names(story: &WhatIf, text: &str) -> String {
+    let rename = |text: String, (client, row): (u32, (usize, Request))| text.replace(&format!("client {client}"), &client_name(story, row));
+    // From the last, since `client 1` is a prefix of `client 12`.
+    clients(story).collect::<Vec<_>>().into_iter().rev().fold(text.to_owned(), rename)
+}
+
+/// Names the lanes of a seed's page as the table does, and adds the seed's own figures.
+pub fn annotate(page: &mut Page, story: &WhatIf, seed: u64, run: &Result<Measured, String>) {
+    // The hosts of the clients have nothing of their own to show but the setup.
+    page.bars.retain(|bar| !matches!(&bar.lane, Lane::Node(name) if story.agents.iter().all(|agent| agent.name != *name)));
+    for (client, row) in clients(story) {
+        page.names.insert(Lane::Client(client), client_name(story, row));
+        let Some(service) = run.as_ref().ok().and_then(|run| run.services.get(&row)) else { continue };
+        let stale = if service.stale == 0 { String::new() } else { format!(", out of date by {}", seconds(service.stale)) };
+        page.captions.insert(Lane::Client(client), format!("unavailable for {:.2} s{stale}", service.unavailable as f64 / 1e9));
+    }
+    let figures = run.as_ref().map_or_else(String::clone, |run| {
+        let leader =
+            if run.new_leader == 0 { "always a leader".to_owned() } else { format!("a new leader after {}", seconds(run.new_leader)) };
+        let (elections, alarms) = (counted(run.elections as usize, "election"), counted(run.false_alarms as usize, "false alarm"));
+        format!("{leader}, {elections}, {alarms}.{}", run.violations.first().map(|it| format!("\nWRONG by {it}")).unwrap_or_default())
+    });
+    page.text = format!("Seed {seed} is drawn below: {figures}");
+}
+
 struct Finding {
     is_met: bool,
     text: String,
@@ -79,7 +111,7 @@ impl<'a> WhatIfStats<'a> {
     }
 
     fn rows(&self) -> impl Iterator<Item = (usize, Request)> {
-        (0..self.story.zones.len()).flat_map(|zone| self.story.requests.iter().map(move |request| (zone, *request)))
+        clients(self.story).map(|(_, row)| row)
     }
 
     fn findings(&self) -> Vec<Finding> {
@@ -91,7 +123,7 @@ impl<'a> WhatIfStats<'a> {
             let worst = if worst == 0 { String::new() } else { format!("; the worst is {}, with seed {seed}", show(worst)) };
             Finding {
                 is_met: held > 0 && spread.percentile(percent) <= most,
-                text: format!("{what}: in {held} of {} seeds{worst}", spread.0.len()),
+                text: format!("{what}: in {held} of {}{worst}", counted(spread.0.len(), "seed")),
             }
         };
         let time = |what: String, spread, most: &InWords<Duration>| {
@@ -122,7 +154,8 @@ impl<'a> WhatIfStats<'a> {
 
     /// The results as a table.
     pub fn table(&self) -> String {
-        let mut out = format!("{}\n{} seeds of {} each\n\n", self.story.about, self.runs.len(), self.story.duration.words());
+        let (seeds, each) = (counted(self.runs.len(), "seed"), if self.runs.len() == 1 { "" } else { " each" });
+        let mut out = format!("{}\n{seeds} of {}{each}\n\n", self.story.about, self.story.duration.words());
         let width = self.story.zones.iter().map(String::len).max().unwrap_or(0).max(4) + 2;
         let (label, heading) = (width + 17, format!("{:>9}{:>9}{:>9}", "median", "90 %", "worst"));
         let _ = writeln!(out, "{:label$}{heading}", "");
