@@ -250,7 +250,9 @@ impl<'a, S: Seen> Search<'a, S> {
         self.cursor = Cursor::Spent;
         self.furthest = self.furthest.max(self.steps[due as usize].returned);
         let (due_at, depth) = (self.steps[due as usize].returned, self.steps.len() - self.required_left);
-        let is_deeper = self.steps[due as usize].need == Need::Required && Some((due_at, depth)) > self.depth;
+        // An unanswered step at the end of an order explains nothing.
+        let is_deeper =
+            self.steps[due as usize].need == Need::Required && self.last_unanswered().is_none() && Some((due_at, depth)) > self.depth;
         if let Some(deepest) = self.deepest.as_mut().filter(|_| is_deeper) {
             let is_skipped = |it: &Placed| it.resume == Cursor::Spent && self.steps[it.step as usize].need == Need::Possible;
             *deepest = Deepest { placed: self.stack.iter().filter(|it| !is_skipped(it)).map(|it| it.step).collect(), stuck: due };

@@ -68,6 +68,16 @@ fn a_value_read_before_its_unanswered_write_was_requested_is_illegal_and_stays_s
 }
 
 #[test]
+fn the_longest_order_does_not_end_in_an_unanswered_write() {
+    let idle = r#"{"client":5,"key":"k","op":"put","value":"z","invoked":5,"outcome":"unknown"}
+{"client":2,"key":"k","op":"get","invoked":70,"outcome":"ok","returned":75}
+{"client":4,"key":"k","op":"delete","invoked":25,"outcome":"ok","returned":30}
+"#;
+    let example = judged(&[PUT_A, idle, &get(3, 70, 80, "a")].concat()).counterexample.unwrap();
+    assert!(example.longest.iter().all(|at| example.parts[*at].operation.returned().is_some()), "{example}");
+}
+
+#[test]
 fn a_request_that_failed_must_not_be_seen() {
     let failed = r#"{"client":5,"key":"k","op":"put","value":"c","invoked":5,"outcome":"failed"}
 "#;
