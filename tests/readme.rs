@@ -22,7 +22,8 @@ fn text(path: &str) -> String {
 fn documents() -> Vec<(String, String)> {
     let below = std::fs::read_dir(root().join("docs")).expect("docs/ is there");
     let names = below.map(|entry| format!("docs/{}", entry.expect("readable").file_name().to_string_lossy()));
-    let mut paths: Vec<String> = AT_ROOT.iter().map(|path| (*path).to_owned()).chain(names).collect();
+    let mut paths: Vec<String> =
+        AT_ROOT.iter().map(|path| (*path).to_owned()).chain(names.filter(|name| !name.ends_with(".png"))).collect();
     paths.sort();
     paths.into_iter().map(|path| (path.clone(), text(&path))).collect()
 }
@@ -145,7 +146,8 @@ fn every_link_leads_somewhere() {
         for link in links.filter(|link| !link.starts_with("http")) {
             let (file, place) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { root().join(&path) } else { root().join(&dir).join(file) };
-            let there = std::fs::read_to_string(&target).unwrap_or_else(|e| panic!("{path} links to {link}: {e}"));
+            let there = std::fs::read(&target).unwrap_or_else(|e| panic!("{path} links to {link}: {e}"));
+            let there = String::from_utf8_lossy(&there);
             let found =
                 place.is_empty() || there.lines().any(|line| line.starts_with('#') && anchor(line.trim_start_matches('#')) == place);
             assert!(found, "{path} links to {link}, which has no such heading");
