@@ -110,10 +110,11 @@ pub fn halt(world: &mut World, host_id: HostId, halt: Option<(Shade, &str)>) {
     }
 }
 
-/// Records an action of a scenario's script as a fault, in the lane of the host that its text begins with.
+/// Records an action of a scenario's script as a fault, in the lane of the first host that its text names.
 pub fn scripted(world: &mut World, at: Nanos, text: &str) {
-    let Some(timeline) = &mut world.timeline else { return };
-    match text.split(' ').next().and_then(|word| HostId::from_words(word).ok()).map(|host_id| timeline.lane(host_id)) {
+    // The script's first note describes the cluster.
+    let Some(timeline) = world.timeline.as_mut().filter(|_| !text.starts_with("servers ")) else { return };
+    match text.split(' ').find_map(|word| HostId::from_words(word).ok()).map(|host_id| timeline.lane(host_id)) {
         Some(lane) => {
             timeline.page.bars.push(Bar { lane, asked: None, from: at, to: Some(at), shade: Shade::Fault, text: text.to_owned() })
         }

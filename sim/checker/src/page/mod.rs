@@ -228,6 +228,7 @@ impl Page {
     fn content(&self, lanes: &BTreeMap<&Lane, usize>, bars: &[&Bar], messages: &[&Message], detail: usize) -> serde_json::Value {
         let times = || {
             let of_bars = bars.iter().flat_map(|bar| [Some(bar.from), bar.to]);
+            let of_bars = of_bars.chain([self.violation.map(|(_, last)| last)]);
             of_bars.chain(messages.iter().map(|it| Some(it.from.1))).chain(self.faults.iter().map(|it| Some(it.from))).flatten()
         };
         // JavaScript's numbers are exact only to 53 bits, so times are relative to the first.

@@ -21,7 +21,7 @@ function textWidth(text, font = FONT) {
 // Faults that strike no lane in particular get the last number, and the first place.
 const order = run.lanes.map((_, lane) => lane);
 if (run.faults.length) order.unshift(run.lanes.push(["cluster", ""]) - 1);
-const faults = run.bars.filter((bar) => bar[3] === "fault").map(([lane, begin, end, , text]) => [lane, begin, end, text])
+const faults = run.bars.filter((bar) => bar[3] === "fault").reverse().map(([lane, begin, end, , text]) => [lane, begin, end, text])
   .concat(run.faults.map((fault) => [run.lanes.length - 1, ...fault])).sort((a, b) => a[1] - b[1]);
 const layer = ([, , , shade]) => isMarked(shade) ? 2 : isHalt(shade) ? 1 : 0;
 const bars = run.bars.filter((bar) => bar[3] !== "fault").sort((a, b) => layer(a) - layer(b));
