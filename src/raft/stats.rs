@@ -4,7 +4,7 @@ use super::contacts::Contact;
 use super::handle::Raft;
 use super::leadership::RaftRole;
 use super::types::{LogId, Server};
-use crate::model::{Index, NodeId, Suffrage, VoterSets};
+use crate::model::{Index, Instant, NodeId, Suffrage, VoterSets};
 use crate::runtime::Runtime;
 use openraft::rt::watch::WatchReceiver as _;
 use std::collections::BTreeMap;
@@ -81,6 +81,12 @@ fn term<R: Runtime>(id: &Option<LogId<R>>) -> u64 {
     id.as_ref().map_or(0, |id| id.committed_leader_id().term)
 }
 
+/// A follower's last contact, less an allowance for its round trip: replies from a distant follower arrive in bursts,
+/// up to two heartbeats apart, which is healthy.
+fn silence(contact: &Contact, now: Instant, heartbeat: Duration) -> Duration {
+    now.since(contact.at).saturating_sub(contact.round_trip.min(heartbeat * 2))
+}
+
 impl<R: Runtime> Raft<R> {
     /// The newest configuration, committed or not.
     pub fn configuration(&self) -> Configuration {
@@ -99,9 +105,7 @@ impl<R: Runtime> Raft<R> {
         let Some(replication) = self.0.core.data_metrics().borrow_watched().replication.clone() else { return BTreeMap::new() };
         let (leadership, now) = (self.leadership(), R::boot_time());
         let contacts = leadership.is_us().then(|| self.0.contacts.of(leadership.term, now));
-        // Replies from a distant follower arrive in bursts, up to two heartbeats apart, which is healthy.
-        let silence = |contact: &Contact| now.since(contact.at).saturating_sub(contact.round_trip.min(self.0.tuning.heartbeat() * 2));
-        let contact = |id: &NodeId| contacts.as_ref()?.followers.get(id).map(silence);
+        let contact = |id: &NodeId| contacts.as_ref()?.followers.get(id).map(|contact| silence(contact, now, self.0.tuning.heartbeat()));
         let others = replication.iter().filter(|(id, _)| **id != self.0.id);
         others.map(|(id, at)| (*id, PeerProgress { matched: at.as_ref().map(|at| at.index()), last_contact: contact(id) })).collect()
     }
@@ -124,5 +128,24 @@ impl<R: Runtime> Raft<R> {
             configuration: self.configuration(),
             peers: self.peers(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Instant, NodeId, silence};
+    use crate::raft::contacts::Contacts;
+
+    #[test]
+    fn last_contact_allows_for_the_round_trip_up_to_two_heartbeats() {
+        let (follower, at) = (NodeId::from(2), |millis: u64| Instant::from_nanos(millis * 1_000_000));
+        let last_contact = |round_trip: u64, since_reply: u64| {
+            let (contacts, now) = (Contacts::default(), at(1_000 + since_reply));
+            contacts.answered(1, follower, (at(1_000 - round_trip), at(1_000)));
+            let contact = contacts.of(1, now).followers[&follower];
+            silence(&contact, now, Duration::from_millis(75)).as_millis()
+        };
+        assert_eq!([0, 1, 100, 150, 500].map(|round_trip| last_contact(round_trip, 300)), [300, 299, 200, 150, 150]);
+        assert_eq!([0, 150, 5_000].map(|since_reply| last_contact(500, since_reply)), [0, 0, 4_850]);
     }
 }

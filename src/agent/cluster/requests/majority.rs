@@ -146,3 +146,85 @@ impl<R: Runtime> Router<R> {
         matches!(timeout::<R, _>(TIMEOUT, call).await, Ok(Ok(_)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Bytes, Duration, MemberStatus, POLL_INTERVAL, Router, Runtime, SocketAddr, sleep, timeout, wire};
+    use crate::agent::cluster::access::AccessControl;
+    use crate::agent::support::directory::Directory;
+    use crate::agent::support::lifecycle::Lifecycle;
+    use crate::config::{DefaultsProfile, Host, Sources, load};
+    use crate::gossip::{Doubt, Member, Profile, Tags, Versions};
+    use crate::model::{NodeId, NodeName};
+    use crate::rpc::{Caller, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve};
+    use crate::runtime::tokio::Tokio;
+    use std::sync::Arc;
+
+    const ADVICE: &str = "server s2 is too far away";
+
+    /// A server without a leader. It gives this advice, or is of a release that does not know the method.
+    #[derive(Clone)]
+    struct LeaderlessServer(Option<&'static str>);
+
+    impl Handler for LeaderlessServer {
+        async fn handle(&self, _: Caller, method: Method, _: Bytes) -> Result<Bytes, String> {
+            match method {
+                wire::DISTANT_SERVER => self.0.map(Bytes::from).ok_or_else(|| "unknown method".to_owned()),
+                _ => Ok(wire::encode_response(&wire::AgentResponse::Peers(wire::RaftPeers::default()))),
+            }
+        }
+    }
+
+    fn member_at(addr: SocketAddr) -> Member {
+        let (port, id) = (addr.port().to_string(), NodeId::from(1).to_string());
+        let tags = [("role", "consul"), ("dc", "dc1"), ("port", &port), ("id", &id)].map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let (name, tags) = (NodeName::parse("s1").unwrap(), Tags::parse(tags.into()).unwrap());
+        let profile = Profile { name, addr, tags, versions: Versions::OURS };
+        Member { profile: profile.into(), status: MemberStatus::Alive, doubt: Doubt::Trusted, incarnation: 0 }
+    }
+
+    /// A client agent that is connected to `server`.
+    async fn client_of(server: LeaderlessServer) -> Router<Tokio> {
+        let host = Host { name: "client".to_owned(), ..Host::default() };
+        let config = Arc::new(load(&Sources { profile: DefaultsProfile::Dev, ..Sources::default() }, &host).unwrap());
+        let hello = |role| Hello { role, datacenter: config.datacenter.clone(), node: config.node_name.clone() };
+        let listener = Tokio::tcp_listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let (addr, limits) = (listener.local_addr().unwrap(), RpcLimits::default);
+        drop(Tokio::spawn(serve::<Tokio, _>(listener, hello(PeerRole::Server), server, (limits(), Arc::default()), Arc::default())));
+        let pool = RpcPool::new(hello(PeerRole::Client), limits(), Arc::default());
+        pool.call(addr, wire::AGENT, Bytes::new(), Duration::from_secs(20)).await.unwrap();
+        let directory = Arc::new(Directory::new(0));
+        directory.learn(Arc::new(vec![member_at(addr)]), &config.datacenter);
+        let path = std::env::temp_dir().join(format!("muster-majority-{}-{}", std::process::id(), addr.port()));
+        let access = AccessControl::open(config.clone(), Tokio::disk(&path).unwrap());
+        std::fs::remove_dir_all(path).unwrap();
+        Router::new(config, None, (pool, directory), access, Arc::default(), Lifecycle::new())
+    }
+
+    /// Repeats the question, because on a stalled host a probe times out and that result is cached for a while.
+    async fn assert_explains(client: &Router<Tokio>, expected: Option<&str>) {
+        let mut last = client.explain_no_leader().await;
+        let explained = async {
+            while last.as_deref() != expected {
+                sleep::<Tokio>(POLL_INTERVAL).await;
+                last = client.explain_no_leader().await;
+            }
+        };
+        let _ = timeout::<Tokio, _>(Duration::from_secs(20), explained).await;
+        assert_eq!(last.as_deref(), expected);
+    }
+
+    #[test]
+    fn a_client_agent_passes_on_its_servers_advice_about_a_distant_server() {
+        Tokio::block_on(async { assert_explains(&client_of(LeaderlessServer(Some(ADVICE))).await, Some(ADVICE)).await });
+    }
+
+    #[test]
+    fn a_client_agent_adds_nothing_if_its_server_has_no_advice_or_is_of_an_older_release() {
+        Tokio::block_on(async {
+            for advice in [Some(""), None] {
+                assert_explains(&client_of(LeaderlessServer(advice)).await, None).await;
+            }
+        });
+    }
+}
