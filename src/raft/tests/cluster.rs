@@ -7,7 +7,7 @@ use crate::model::{Index, Key, NodeId, NodeName};
 use crate::raft::{Consistency, DiskSpace, LogSetup, PeerCalls, PeerError, ProposeError, Raft, Server};
 use crate::rpc::Method;
 use crate::runtime::tokio::Tokio;
-use crate::runtime::{Elapsed, Runtime, timeout};
+use crate::runtime::{Elapsed, Runtime, sleep, timeout};
 use crate::state::{Command, Condition, KvCommand, Reply};
 use bytes::Bytes;
 use openraft::rt::watch::WatchReceiver as _;
@@ -43,6 +43,8 @@ struct Wires {
     allowance: BTreeMap<Method, usize>,
     /// Servers whose messages larger than a packet are dropped.
     black_holes: BTreeSet<SocketAddr>,
+    /// Servers whose large messages and urgent connections are stalled.
+    congested: BTreeSet<SocketAddr>,
 }
 
 /// An in-memory network. RPCs over a cut link fail at once, as to an unreachable address.
@@ -52,7 +54,7 @@ pub(super) struct Network(Arc<Mutex<Wires>>);
 impl Network {
     /// Server `n`'s transport.
     pub(super) fn wire(&self, n: u64) -> Wire {
-        Wire { from: addr(n), network: self.clone() }
+        Wire { from: addr(n), network: self.clone(), is_urgent: false }
     }
 
     fn wires(&self) -> MutexGuard<'_, Wires> {
@@ -71,12 +73,18 @@ impl Network {
         self.wires().black_holes.insert(addr(n));
     }
 
+    /// Holds back server `n`'s messages that are larger than a packet, and everything on its urgent connections.
+    pub(super) fn congest(&self, n: u64) {
+        self.wires().congested.insert(addr(n));
+    }
+
     /// Removes all faults.
     pub(super) fn heal(&self) {
         let mut wires = self.wires();
         wires.cut.clear();
         wires.allowance.clear();
         wires.black_holes.clear();
+        wires.congested.clear();
     }
 
     /// Delivers `calls` more RPCs of `method`, then drops them.
@@ -94,10 +102,18 @@ impl Network {
 pub(super) struct Wire {
     from: SocketAddr,
     network: Network,
+    is_urgent: bool,
 }
 
 impl PeerCalls for Wire {
+    fn urgent(&self) -> Wire {
+        Wire { is_urgent: true, ..self.clone() }
+    }
+
     async fn call(&self, _: NodeId, to: SocketAddr, method: Method, body: Bytes, time_limit: Duration) -> Result<Bytes, PeerError> {
+        while (self.is_urgent || body.len() > 1_500) && self.network.wires().congested.contains(&self.from) {
+            sleep::<Tokio>(Duration::from_millis(10)).await;
+        }
         let target = {
             let mut wires = self.network.wires();
             if wires.cut.contains(&(self.from, to)) {

@@ -6,7 +6,7 @@ use crate::model::simulation::switches;
 use crate::raft::types::LogId;
 use crate::raft::{Consistency, Raft, RaftRole, TransferError, Types, Vote, method, wire};
 use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, timeout};
+use crate::runtime::{Runtime, sleep, timeout};
 use futures_util::poll;
 use openraft::raft::{VoteRequest, VoteResponse};
 use std::pin::pin;
@@ -65,6 +65,28 @@ fn a_leader_whose_entries_are_lost_gives_way_although_its_heartbeats_arrive() {
         assert!(timeout::<Tokio, _>(SOON, write(cluster.raft(old), "a", &large)).await.expect("it gives way").is_err());
         let new = cluster.leader_among((1..=3).filter(|n| *n != old).collect()).await;
         write(cluster.raft(new), "a", &large).await.unwrap();
+    });
+}
+
+#[test]
+fn a_large_write_that_stalls_the_heartbeat_connections_causes_no_election() {
+    Tokio::block_on(async {
+        let cluster = Cluster::of(3).await;
+        cluster.settle().await;
+        let leader = cluster.leader().await;
+        let (before, large) = (cluster.raft(leader).leadership(), "x".repeat(400_000));
+        let congestion = async {
+            cluster.network.congest(leader);
+            // A follower that hears nothing campaigns after at most half of this.
+            sleep::<Tokio>(tuning().election_timeout().1 * 4).await;
+            let staleness = cluster.raft(leader % 3 + 1).last_contact();
+            cluster.network.heal();
+            staleness
+        };
+        let (written, staleness) = tokio::join!(biased; write(cluster.raft(leader), "a", &large), congestion);
+        written.expect("the write commits");
+        assert_eq!(cluster.raft(leader).leadership(), before);
+        assert!(staleness > Some(tuning().election_timeout().1), "a heartbeat behind a batch proves no freshness: {staleness:?}");
     });
 }
 
