@@ -289,7 +289,15 @@ pub enum Refusal {
     Refused(String),
 }
 
+/// Stands between a server's address and its datacenter in the error of an RPC across the WAN.
+pub(crate) const OF_DATACENTER: &str = " of datacenter ";
+
 impl Refusal {
+    /// Whether a server forwarded the request to another datacenter, and got no response.
+    pub(crate) fn is_lost_abroad(&self) -> bool {
+        matches!(self, Refusal::Unknown(text) if text.contains(OF_DATACENTER))
+    }
+
     /// Whether the request's token is unknown or lacks a permission.
     pub(crate) fn is_denial(&self) -> bool {
         matches!(self, Refusal::Refused(text) if Denial::is_text_of(text))

@@ -210,7 +210,7 @@ impl<R: Runtime> DatacenterLinks<R> {
             () = found_failed => Err(CallError::Unknown(Cause::Silent)),
             () = self.left_behind(datacenter, addr, call.delivery == Delivery::InTurn) => return Err(CallMiss::NotTaken(Refusal::NotLeader(None))),
         };
-        let text = |why: &dyn std::fmt::Display| format!("rpc error making call: server {addr} of datacenter {datacenter}: {why}");
+        let text = |why: &dyn std::fmt::Display| format!("rpc error making call: server {addr}{}{datacenter}: {why}", wire::OF_DATACENTER);
         match reply.map(|body| wire::decode_response(&body)) {
             Ok(Ok(AgentResponse::Refused(Refusal::NotLeader(_)))) => Err(CallMiss::NotTaken(Refusal::NotLeader(None))),
             Ok(Ok(response)) => Ok((addr, response)),

@@ -220,7 +220,11 @@ impl<R: Runtime> Router<R> {
                 }
                 Ok(AgentResponse::Refused(Refusal::NotLeader(_))) => AttemptEnd::Again,
                 Ok(AgentResponse::Refused(refusal @ (Refusal::NoLeader | Refusal::Unknown(_)))) => {
-                    self.distrust(to);
+                    // Trouble in another datacenter is no reason to leave a server. The next one would have to find
+                    // out again which datacenters are down.
+                    if method != wire::AGENT_FOR_DATACENTER && !refusal.is_lost_abroad() {
+                        self.distrust(to);
+                    }
                     AttemptEnd::refused(refusal)
                 }
                 Ok(AgentResponse::Refused(refusal)) => AttemptEnd::refused(refusal),
