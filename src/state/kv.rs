@@ -117,10 +117,9 @@ impl Kv {
             self.tombstones.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix)).filter(|(key, _)| counts(key));
         let unlisted = self.last_unlisted_delete(|tree| tree.starts_with(prefix) || prefix.starts_with(tree));
         let changed = tombstoned.map(|(_, index)| *index).fold(latest.max(unlisted), Index::max);
-        match changed {
-            0 => IndexMarks { index: self.index, changed },
-            changed => IndexMarks::at(changed),
-        }
+        // A prefix without a trace has the table's index. Reaping must not take that back.
+        let has_trace = latest > 0 || changed > self.reaped;
+        IndexMarks { index: if has_trace { changed } else { self.index }, changed }
     }
 
     pub(super) fn apply(&mut self, at: AppliedAt, command: &KvCommand, bonds: &mut LinkedTables<'_>, touched: &mut Touched) -> Reply {

@@ -160,6 +160,18 @@ fn whoever_saw_a_key_before_its_reaped_deletion_is_told_to_look_again() {
 }
 
 #[test]
+fn reaping_does_not_lower_the_index_of_an_empty_prefix() {
+    let mut store = Store::default();
+    store.put("a", "1");
+    store.delete("a");
+    store.put("b", "1");
+    assert_eq!(store.below("c").index, 3);
+    store.seconds += (TOMBSTONE_LIFE + REAP_STEP).as_secs();
+    store.apply(KvCommand::ReapTombstones);
+    assert_eq!(store.below("c"), IndexMarks { index: 3, changed: 2 });
+}
+
+#[test]
 fn a_deletion_stamped_by_a_wrong_clock_is_not_remembered_for_ever() {
     let mut store = Store { seconds: 4_000_000_000, ..Store::default() };
     store.put("a", "1");
