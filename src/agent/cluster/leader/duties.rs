@@ -121,9 +121,9 @@ impl<R: Runtime> TermDuties<'_, R> {
         let autopilot = self.leader.autopilot();
         *self.monitor() = AutopilotMonitor { autopilot, ..AutopilotMonitor::default() };
         let (mut next_look, mut next_pass, mut next_gathering) = (R::now(), R::now(), R::now() + GATHER);
-        self.keep_settings().await;
         let mut restored_at = self.leader.raft.view().state.restored_at();
         loop {
+            self.keep_settings().await;
             let restored_before = std::mem::replace(&mut restored_at, self.leader.raft.view().state.restored_at());
             if R::now() >= next_pass || restored_at != restored_before {
                 next_pass = match self.pass().await {
@@ -178,7 +178,7 @@ impl<R: Runtime> TermDuties<'_, R> {
     async fn keep_settings(&self) {
         if self.leader.raft.view().state.autopilot().row().is_none() {
             let settings = self.configured();
-            // On failure the configured settings stay in effect, and the next leader retries.
+            // On failure the configured settings stay in effect until the next attempt.
             let _ = self.propose_all([Command::Autopilot { settings, condition: Condition::Absent }]).await;
         }
     }
