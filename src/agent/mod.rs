@@ -24,6 +24,6 @@ pub use support::data_dir::{DataDirError, LAYOUT_FILE};
 pub use support::definition_warnings::advice;
 pub use support::hooks::{AgentHooks, AgentNotice, ResourceUsage};
 pub use support::log_stream::{LogLines, LogStream, TooManyReaders};
-pub use support::logging::{ECHOED_ERRORS, log_to_stderr};
+pub use support::logging::{ECHOED_ERRORS, LATE_HEARTBEATS, log_to_stderr};
 pub use support::start_error::{DefinitionRefused, ScriptsRefused, StartError};
 pub use wire::{Answered, FailoverResult, Refusal};

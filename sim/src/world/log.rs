@@ -3,6 +3,7 @@
 use crate::record::HostId;
 use crate::world;
 use madsim::runtime::Handle;
+use muster::agent::{ECHOED_ERRORS, LATE_HEARTBEATS};
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use tracing::field::{Field, Visit};
@@ -60,7 +61,8 @@ impl Subscriber for Capture {
             }
             let host = w.host(host_id);
             // The agent's own log omits echoed errors.
-            let is_excused = host.has_met_failure || metadata.target().starts_with(muster::agent::ECHOED_ERRORS);
+            let is_excused =
+                host.has_met_failure || [ECHOED_ERRORS, LATE_HEARTBEATS].iter().any(|target| metadata.target().starts_with(target));
             if *metadata.level() == Level::ERROR && !is_excused {
                 w.fail("M2-no-errors", format!("{host_id} logged {}", text.0));
             }

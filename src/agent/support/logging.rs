@@ -64,6 +64,8 @@ where
 /// Under this target openraft logs errors that it also returns, such as "raft stopped" during a graceful shutdown. The
 /// caller reports them with context.
 pub const ECHOED_ERRORS: &str = "openraft::raft::";
+/// The only error under this target is a heartbeat's reply that arrives after Raft has stopped.
+pub const LATE_HEARTBEATS: &str = "openraft::core::heartbeat::worker";
 
 fn filter(level: LevelFilter) -> Targets {
     // openraft logs every message at info and debug. It also warns about normal events, such as a vote that arrives
@@ -71,7 +73,7 @@ fn filter(level: LevelFilter) -> Targets {
     let dependencies = if level >= LevelFilter::DEBUG { LevelFilter::WARN } else { level.min(LevelFilter::ERROR) };
     let openraft = if level == LevelFilter::TRACE { dependencies } else { level.min(LevelFilter::ERROR) };
     let echoes = if level >= LevelFilter::DEBUG { openraft } else { LevelFilter::OFF };
-    let targets = [("openraft", openraft), (ECHOED_ERRORS, echoes), ("muster", level)];
+    let targets = [("openraft", openraft), (ECHOED_ERRORS, echoes), (LATE_HEARTBEATS, echoes), ("muster", level)];
     Targets::new().with_default(dependencies).with_targets(targets)
 }
 
