@@ -17,6 +17,8 @@ pub struct RunSwitches {
     pub rare: BTreeSet<&'static str>,
     /// How often each coverage point was reached.
     pub reached: BTreeMap<&'static str, u64>,
+    /// The distinct queries that servers evaluated, encoded; `None` unless the run collects them.
+    pub queries: Option<BTreeSet<Vec<u8>>>,
     /// Call counts of the hooks that fire only periodically.
     passes: BTreeMap<&'static str, u64>,
 }
@@ -101,6 +103,12 @@ pub fn reached(name: &'static str, is_so: bool) -> bool {
         switches(|run| *run.reached.entry(name).or_default() += 1);
     }
     is_so
+}
+
+/// Adds a query to [`RunSwitches::queries`].
+#[inline]
+pub fn evaluated(query: &impl serde::Serialize) {
+    switches(|run| run.queries.as_mut().map(|queries| queries.insert(super::codec::encode(1, query))));
 }
 
 #[cfg(test)]

@@ -36,6 +36,11 @@ impl VoterSets {
         self.0.len() > 1
     }
 
+    /// The sets, oldest first.
+    pub fn sets(&self) -> &[BTreeSet<NodeId>] {
+        &self.0
+    }
+
     /// Everyone who votes in any of the sets.
     pub fn everyone(&self) -> BTreeSet<NodeId> {
         self.0.iter().flatten().copied().collect()

@@ -5,7 +5,7 @@ use super::observe::{AppliedEntry, Observer};
 use super::snapshot::{SnapshotFile, SnapshotStore, final_name};
 use super::types::{LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
 use super::view::{PublishedViews, View};
-use crate::model::simulation::{is_at_bound, reached};
+use crate::model::simulation::{is_at_bound, reached, takes_rare_turn};
 use crate::model::{Index, Touched};
 use crate::runtime::{Disk, Runtime, is_no_room, sleep};
 use crate::state::{Reply, Stamped, State};
@@ -148,6 +148,9 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
     where
         S: Stream<Item = io::Result<EntryResponder<Types<R>>>> + Unpin + OptionalSend,
     {
+        if takes_rare_turn("late-apply", 4) {
+            sleep::<R>(std::time::Duration::from_millis(20)).await;
+        }
         let (mut batch, began) = (ReplyBatch::<R>::new(), R::now());
         while let Some((entry, responder)) = entries.try_next().await? {
             let reply = self.apply_entry(entry, &mut batch.touched);

@@ -12,6 +12,7 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
     ("change-history", "the change history evicts its oldest entry"),
     ("expiry-batch", "an entry of expiries is full"),
     ("large-delete", "a prefix is deleted as a whole, and its rows are cleared later"),
+    ("late-apply", "committed entries are applied late"),
     ("late-sync", "the log is synced late"),
     ("late-watch", "a blocking query is delayed between its read and its wait"),
     ("lingering-commit", "the commit index is sent with the next entries"),

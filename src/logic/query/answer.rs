@@ -147,6 +147,7 @@ impl Query {
 
     /// Like `answer`, but rows that are not `visible` do not influence the result. Lists may still contain them.
     pub fn answer_among(&self, state: &State, visible: &dyn VisibleRows) -> Answer {
+        crate::model::simulation::evaluated(self);
         let Answer { marks, rows, .. } = self.found(state, visible);
         Answer::new(marks.at_least(state.restored_at()), rows)
     }
