@@ -36,6 +36,7 @@ impl AccessContext for Unprotected {
 
 /// Executes `query`, restricted to `rights`.
 pub fn answer_for(query: &Query, state: &State, rights: &Rights, context: &dyn AccessContext) -> Result<Answer, Denial> {
+    crate::model::simulation::evaluated(query);
     if rights.is_unrestricted() {
         return Ok(query.answer(state));
     }
@@ -89,7 +90,7 @@ impl RestrictedRead<'_> {
             | Query::PreparedQueries { id: None } => self.dated(self.filtered(query)),
             Query::ViewOf { view, .. } => self.answer(&view.query())?,
             Query::AutopilotConfiguration => rights.require(Resource::Operator.read(), "").map(|()| query.answer(state))?,
-            Query::PreparedQueries { id: Some(_) } | Query::ExplainPrepared { .. } => self.definition(query)?,
+            Query::PreparedQueries { id: Some(_) } | Query::ExplainPrepared { .. } => self.dated(self.definition(query)?),
             Query::PreparedBelow { .. } => {
                 // Any token may execute a prepared query, so DNS may learn that it exists. Its definition stays hidden.
                 let mut answer = query.answer(state);
@@ -117,7 +118,7 @@ impl RestrictedRead<'_> {
                 | AclQuery::Role(_)
                 | AclQuery::Roles
                 | AclQuery::Grant(..),
-            ) => rights.require(Resource::Acl.read(), "").map(|()| self.filtered(query))?,
+            ) => rights.require(Resource::Acl.read(), "").map(|()| self.dated(self.filtered(query)))?,
         })
     }
 

@@ -3,7 +3,7 @@
 use super::{Answer, Rows};
 use crate::acl::{Denial, Grant};
 use crate::model::{AclId, Datacenter, Index, Secret, Table, Topic};
-use crate::state::acl::{AclLink, AclRole, AclRow, AclTables, AclToken, RoleSpec, TokenSpec};
+use crate::state::acl::{AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, RoleSpec, TokenSpec};
 use crate::state::{IndexMarks, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -35,16 +35,14 @@ impl AclQuery {
     pub(super) fn answer(&self, state: &State) -> Answer {
         let acl = state.acl();
         let (tokens, policies, roles) = (acl.tokens_index(), acl.policies().index(), acl.roles().index());
-        let one_token = |found: Option<&Arc<AclToken>>| one(tokens, found.map(|row| (row.version.modify_index, token(acl, row))));
+        let policy = |row: &Arc<AclPolicy>| (row.version.modify_index, AclRow::Policy(row.clone()));
         match self {
-            AclQuery::Token(accessor) => one_token(acl.token(*accessor)),
-            AclQuery::TokenOf(secret) => one_token(acl.token_of(secret)),
+            AclQuery::Token(accessor) => one(tokens, acl.token(*accessor).map(|row| token(acl, row))),
+            AclQuery::TokenOf(secret) => one(tokens, acl.token_of(secret).map(|row| token(acl, row))),
             AclQuery::Tokens => all(tokens, acl.tokens().map(|row| token(acl, row))),
-            AclQuery::Policy(link) => {
-                one(policies, acl.policies().find(link).map(|row| (row.version.modify_index, AclRow::Policy(row.clone()))))
-            }
-            AclQuery::Policies => all(policies, acl.policies().iter().cloned().map(AclRow::Policy)),
-            AclQuery::Role(link) => one(roles, acl.roles().find(link).map(|row| (row.version.modify_index, role(acl, row)))),
+            AclQuery::Policy(link) => one(policies, acl.policies().find(link).map(policy)),
+            AclQuery::Policies => all(policies, acl.policies().iter().map(policy)),
+            AclQuery::Role(link) => one(roles, acl.roles().find(link).map(|row| role(acl, row))),
             AclQuery::Roles => all(roles, acl.roles().iter().map(|row| role(acl, row))),
             AclQuery::Grant(accessor, datacenter) => {
                 granted(acl, acl.token(*accessor).map(|row| acl.grant(row, datacenter)).ok_or(Denial::NotFound))
@@ -55,12 +53,16 @@ impl AclQuery {
 
     pub(super) fn topics(&self, state: &State) -> Vec<Topic> {
         match self {
-            AclQuery::Token(accessor) => vec![Topic::Token(*accessor)],
-            AclQuery::Tokens => vec![Topic::Table(Table::AclTokens)],
+            AclQuery::Token(accessor) | AclQuery::Grant(accessor, _) => Topic::of_rights(*accessor).into(),
             AclQuery::Policy(_) | AclQuery::Policies => vec![Topic::Table(Table::AclPolicies)],
-            AclQuery::Role(_) | AclQuery::Roles => vec![Topic::Table(Table::AclRoles)],
-            AclQuery::Grant(accessor, _) => Topic::of_rights(*accessor).into(),
-            AclQuery::TokenOf(secret) | AclQuery::GrantOf(secret, _) => topics_of_holder(secret, state).into(),
+            AclQuery::Role(_) | AclQuery::Roles => [Table::AclRoles, Table::AclPolicies].map(Topic::Table).into(),
+            AclQuery::TokenOf(secret) | AclQuery::GrantOf(secret, _) if state.acl().token_of(secret).is_some() => {
+                topics_of_holder(secret, state).into()
+            }
+            // Any new token may have an unknown secret.
+            AclQuery::Tokens | AclQuery::TokenOf(_) | AclQuery::GrantOf(..) => {
+                [Table::AclTokens, Table::AclRoles, Table::AclPolicies].map(Topic::Table).into()
+            }
         }
     }
 }
@@ -70,22 +72,29 @@ pub fn topics_of_holder(secret: &Secret, state: &State) -> [Topic; 3] {
     Topic::of_rights(state.acl().token_of(secret).map_or(crate::acl::ANONYMOUS_TOKEN, |token| token.accessor))
 }
 
-fn token(acl: &AclTables, row: &AclToken) -> AclRow {
-    AclRow::Token(Arc::new(AclToken { spec: TokenSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..row.clone() }))
+/// A row as clients see it, with the index of its last change. Renaming or deleting what it links to changes it too.
+type ShownRow = (Index, AclRow);
+
+fn token(acl: &AclTables, row: &AclToken) -> ShownRow {
+    let shown = AclToken { spec: TokenSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..row.clone() };
+    (row.version.modify_index.max(acl.links_changed(&row.spec.links)), AclRow::Token(Arc::new(shown)))
 }
 
-fn role(acl: &AclTables, row: &AclRole) -> AclRow {
-    AclRow::Role(Arc::new(AclRole { spec: RoleSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..*row }))
+fn role(acl: &AclTables, row: &AclRole) -> ShownRow {
+    let shown = AclRole { spec: RoleSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..*row };
+    (row.version.modify_index.max(acl.links_changed(&row.spec.links)), AclRow::Role(Arc::new(shown)))
 }
 
 /// The result for a single row. A blocking query on it ignores changes to other rows.
-fn one(table: Index, found: Option<(Index, AclRow)>) -> Answer {
+fn one(table: Index, found: Option<ShownRow>) -> Answer {
     let (changed, row) = found.unzip();
-    Answer::new(IndexMarks { index: table, changed: changed.unwrap_or(table) }, Rows::Acl(row.into_iter().collect()))
+    let changed = changed.unwrap_or(table);
+    Answer::new(IndexMarks { index: table.max(changed), changed }, Rows::Acl(row.into_iter().collect()))
 }
 
-fn all(table: Index, rows: impl Iterator<Item = AclRow>) -> Answer {
-    Answer::new(IndexMarks::at(table), Rows::Acl(rows.collect()))
+fn all(table: Index, rows: impl Iterator<Item = ShownRow>) -> Answer {
+    let (changes, rows): (Vec<Index>, Vec<AclRow>) = rows.unzip();
+    Answer::new(IndexMarks::at(changes.into_iter().fold(table, Index::max)), Rows::Acl(rows))
 }
 
 fn granted(acl: &AclTables, grant: Result<Grant, Denial>) -> Answer {

@@ -1,6 +1,7 @@
 //! Fingerprints, to compare two results of a query without keeping the first.
 
 use super::{Instance, Rows, WholeNode};
+use crate::state::acl::AclRow;
 use crate::state::checks::Check;
 use crate::state::nodes::Node;
 use crate::state::services::Service;
@@ -18,6 +19,20 @@ impl DoubleHash {
         let (one, mut other) = (DefaultHasher::new(), DefaultHasher::new());
         other.write_u64(u64::MAX);
         DoubleHash(one, other)
+    }
+
+    /// The names in its links, and whether its secret is hidden, change without its modify index.
+    fn acl_row(&mut self, row: &AclRow) {
+        let (id, version, links) = match row {
+            AclRow::Token(token) => {
+                self.add(token.secret.digest());
+                (token.accessor, token.version, Some(&token.spec.links))
+            }
+            AclRow::Role(role) => (role.id, role.version, Some(&role.spec.links)),
+            AclRow::Policy(policy) => (policy.id, policy.version, None),
+        };
+        self.add((id.as_u128(), version.modify_index));
+        self.add(links.iter().flat_map(|links| links.policies.iter().chain(&links.roles)).map(|link| &link.name).collect::<Vec<_>>());
     }
 
     fn add<T: Hash>(&mut self, value: T) {
@@ -50,19 +65,20 @@ impl DoubleHash {
 }
 
 impl Fingerprint {
-    /// Fingerprints catalog rows, sessions, coordinates and prepared queries. `None` for other rows: as in Consul, any
-    /// KV change ends a blocking query.
+    /// Fingerprints catalog rows, sessions, coordinates, prepared queries and ACLs. `None` for others: as in Consul,
+    /// any KV change ends a blocking query.
     pub(super) fn of(rows: &Rows) -> Option<Fingerprint> {
         let mut digest = DoubleHash::new();
         match rows {
-            Rows::Entry(_) | Rows::Entries(_) | Rows::Keys(_) | Rows::Autopilot(_) | Rows::Absent | Rows::Txn(_) | Rows::Acl(_) => {
-                return None;
-            }
+            Rows::Entry(_) | Rows::Entries(_) | Rows::Keys(_) | Rows::Autopilot(_) | Rows::Absent | Rows::Txn(_) => return None,
+            Rows::Acl(rows) => rows.iter().for_each(|row| digest.acl_row(row)),
             Rows::Sessions(sessions) => sessions.iter().for_each(|session| digest.add((session.id, session.modify_index))),
             Rows::Changes { .. } | Rows::OutsideWindow(_) | Rows::Grant(_) | Rows::Executed(_) | Rows::Explained(_) => {
                 return None;
             }
-            Rows::PreparedQueries(queries) => queries.iter().for_each(|query| digest.add((&query.id, query.modify_index))),
+            Rows::PreparedQueries(queries) => {
+                queries.iter().for_each(|query| digest.add((&query.id, query.modify_index, &query.spec.token)))
+            }
             // These rows have no index of their own.
             Rows::Located(located) => digest.add(crate::model::codec::encode(1, located)),
             Rows::Nodes(nodes) => nodes.iter().for_each(|node| digest.node(node)),

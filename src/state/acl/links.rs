@@ -3,7 +3,7 @@
 use super::AclTables;
 use super::rows::{AclLinks, AclToken, TemplatedPolicy};
 use crate::acl::{Grant, GrantedPolicy, PolicyTemplate};
-use crate::model::{Datacenter, quote};
+use crate::model::{Datacenter, Index, quote};
 
 /// Limit on the policies, roles and identities of one token or role. Each is compiled wherever the token is used.
 const MAX_LINKS: usize = 1_024;
@@ -12,6 +12,13 @@ impl AclTables {
     /// `links` as shown to clients: with current names, and without deleted targets.
     pub fn current(&self, links: &AclLinks) -> AclLinks {
         AclLinks { policies: self.policies.current(&links.policies), roles: self.roles.current(&links.roles), ..links.clone() }
+    }
+
+    /// The last index at which [`current`](AclTables::current) may have changed for `links`.
+    pub fn links_changed(&self, links: &AclLinks) -> Index {
+        let policies = links.policies.iter().map(|link| self.policies.find(link).map(|policy| policy.version.modify_index));
+        let roles = links.roles.iter().map(|link| self.roles.find(link).map(|role| role.version.modify_index));
+        policies.chain(roles).map(|index| index.unwrap_or(self.marks.unlinked)).max().unwrap_or(0)
     }
 
     /// The permissions of `token` in `datacenter`.
