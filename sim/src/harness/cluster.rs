@@ -149,7 +149,8 @@ impl<A: Agent> Cluster<A> {
 
     /// The leader of the highest term.
     pub fn leader(&self) -> Option<HostId> {
-        let leaders = self.agents().into_iter().filter_map(|(host, agent)| Some((agent.leads()?, host)));
+        let is_local = |host: &HostId| world::with(|w| !w.seen_elsewhere.contains_key(host));
+        let leaders = self.agents().into_iter().filter(|(host, _)| is_local(host)).filter_map(|(host, agent)| Some((agent.leads()?, host)));
         leaders.max().map(|(_, host)| host)
     }
 

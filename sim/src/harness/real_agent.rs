@@ -55,7 +55,8 @@ impl Agent for RealAgent {
 
     async fn start(member: Member) -> Result<RealAgent, RealAgentError> {
         let host = member.host;
-        let (records, dying, reloading) = (world::with(|w| w.seen.clone()), member.clone(), member.clone());
+        let records = world::with(|w| w.seen_elsewhere.get(&host).unwrap_or(&w.seen).clone());
+        let (dying, reloading) = (member.clone(), member.clone());
         let observer = ServerObserver::take(host, &records);
         let hook = observer.clone();
         let env = AgentHooks {

@@ -62,7 +62,8 @@ where
     let equal_states = until(|| states_are_equal(cluster, plan)).await;
     // On timeout, the final views show which members are missing.
     until(|| sees_everyone(cluster, plan)).await;
-    let agents = cluster.agents();
+    let mut agents = cluster.agents();
+    agents.retain(|host, _| plan.agents().contains(host));
     Recovery {
         from,
         election_bound: ELECTION_BOUND.as_nanos() as u64,
@@ -98,5 +99,5 @@ pub fn sees_everyone<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     let alive = |agent: &A| -> BTreeSet<HostId> {
         agent.view().into_iter().filter(|(_, liveness)| *liveness == Liveness::Alive).map(|(host, _)| host).collect()
     };
-    agents.len() == everyone.len() && agents.values().all(|agent| alive(agent) == everyone)
+    everyone.iter().all(|host| agents.get(host).is_some_and(|agent| alive(agent) == everyone))
 }

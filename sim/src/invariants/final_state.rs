@@ -1,4 +1,4 @@
-//! S3: at the end, every server's keys, sessions and timers match the model of the log, including restores.
+//! S3: at the end, every server's state matches the model of the log, including restores.
 
 use super::state_model::{self, StateModel};
 use crate::checker::Nanos;
@@ -13,7 +13,7 @@ pub struct FinalState {
     pub server: HostId,
     /// The last entry it had applied.
     pub log: Index,
-    /// The server's keys, sessions and timers.
+    /// The server's state.
     pub model: StateModel,
 }
 

@@ -4,6 +4,7 @@
 //! constructed records. [`crate::checker`] covers linearizability, acknowledged writes and the indexes of single
 //! responses. [`check`] runs both.
 
+pub mod api;
 mod blocking;
 pub mod catalog;
 pub mod changes;
@@ -24,6 +25,7 @@ mod monotonic;
 mod new_disk;
 mod one_log;
 mod one_vote;
+mod quorum_margin;
 mod reference;
 mod rows;
 mod server_observer;
@@ -87,6 +89,7 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     violations.extend(durable_quorum::violations(record));
     violations.extend(commit_stays::violations(record));
     violations.extend(voter_changes::violations(record));
+    violations.extend(quorum_margin::violations(record));
     violations.extend(snapshot_equality::violations(record));
     violations.extend(steady_leader::violations(record));
     violations.extend(durable_vote::violations(record));

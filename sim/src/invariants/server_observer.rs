@@ -3,7 +3,7 @@
 use super::rows::Rows;
 use super::snapshot_equality::acl_rows;
 use crate::checker::Nanos;
-use crate::record::observation::{Applied, Boot, Gauge, Granted, Installed, RoleChange, Tables};
+use crate::record::observation::{Applied, Boot, Gauge, Granted, Installed, RoleChange, Tables, VoterChange};
 use crate::record::trace::digest;
 use crate::record::{HostId, Records};
 use crate::world::runtime::Sim;
@@ -74,6 +74,24 @@ impl ServerObserver {
         *before = rows;
     }
 
+    fn note_change(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
+        if let [before, after] = voters {
+            let change = VoterChange { at: now(), before: before.clone(), after: after.clone() };
+            self.records.with(|r| _ = r.voter_changes.entry(index).or_insert(change));
+        }
+    }
+
+    /// R16: a snapshot carries the last configuration that it covers.
+    fn check_configuration(&self, known: Index, snapshot: Index) {
+        if let Some(covered) =
+            self.records.with(|r| r.voters.range(..=snapshot).next_back().map(|(index, _)| *index)).filter(|it| *it > known)
+        {
+            let message =
+                format!("{} has a snapshot of index {snapshot}, but the configuration of {known} and not of {covered}", self.host);
+            world::with(|w| w.fail("R16-configuration-kept", message));
+        }
+    }
+
     /// Samples a server's role and progress until it stops. Spawn it on the server's host.
     pub async fn follow(self, raft: Raft<Sim>) {
         let mut leadership = raft.watch_leadership();
@@ -109,6 +127,12 @@ impl ServerObserver {
         if leads {
             world::with(|w| w.note(Topic::Cluster, format!("{} leads term {}", self.host, stats.term)));
         }
+        let configuration = raft.configuration();
+        if stats.role == RaftRole::Leader {
+            // A change that costs the quorum is never applied, and shows only here.
+            self.note_change(configuration.index, configuration.voter_sets.sets());
+        }
+        self.check_configuration(configuration.index, stats.snapshot_index);
         let last = (stats.last_log_term, stats.last_log_index);
         self.records.with(|r| {
             r.gauges.push(gauge);
@@ -138,7 +162,8 @@ impl Observer for ServerObserver {
         let (at, server, process) = (now(), self.host, self.process);
         let tables = world::try_with(|w| w.archives).is_some_and(|archives| archives == Archives::Checked).then(|| tables(entry.state));
         let (index, term, reply) = (entry.index, entry.term, entry.reply.clone());
-        let applied = Applied { at, server, process, index, term, command, state, tables, whole, reply };
+        let stamp = entry.command.map(|stamped| stamped.at).unwrap_or_default();
+        let applied = Applied { at, server, process, index, term, command, state, tables, whole, stamp, reply };
         if let Some(catalog) = applied.catalog() {
             trace_line(server, format_args!("applied {index} {catalog:?}"));
         }
@@ -147,6 +172,7 @@ impl Observer for ServerObserver {
 
     fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
         self.records.with(|r| r.voters.insert(index, voters.to_vec()));
+        self.note_change(index, voters);
     }
 
     fn installed(&self, term: u64, index: Index, state: &State) {

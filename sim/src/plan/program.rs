@@ -2,7 +2,7 @@
 
 use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
 use crate::record::HostId;
-use crate::record::syntax::words;
+use crate::record::syntax::{Verbatim, words};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,13 +57,15 @@ pub enum Job {
     Watcher(Subject, HostId, Staleness, Duration),
     /// Finds instances by DNS at this agent.
     Resolver(HostId),
+    /// Sends any request of the HTTP API, and DNS queries.
+    Client,
 }
 
 words!(Job, "a kind of program";
     "user" => User(timeout "patience"), "writer" => Writer, "follower" => Follower(prefix), "waiter" => Waiter(agent),
     "keeper" => Keeper, "contender" => Contender, "tuple" => Tuple, "beacon" => Beacon(ttl "ttl"),
     "instance" => Instance(id "of", service "at", agent, probe), "meddler" => Meddler,
-    "watcher" => Watcher(subject "at", agent, staleness, wait "wait"), "resolver" => Resolver(agent),
+    "watcher" => Watcher(subject "at", agent, staleness, wait "wait"), "resolver" => Resolver(agent), "client" => Client,
 );
 
 impl Job {
@@ -80,6 +82,7 @@ impl Job {
             Job::Beacon(_) => &["keep-alive"],
             Job::Instance(..) => &["register", "deregister", "maintenance-on", "maintenance-off", "fail", "remove-from-catalog"],
             Job::Meddler => &["external-passing", "external-critical", "external-gone"],
+            Job::Client => &["request", "follow", "resolve"],
             Job::Follower(_) | Job::Waiter(_) | Job::Watcher(..) | Job::Resolver(_) => &[],
         }
     }
@@ -148,6 +151,12 @@ pub enum Op {
     ExternalCritical(u8),
     /// Removes the external node.
     ExternalGone(u8),
+    /// Sends a method, a path and a body, or `-` for none. Both may have placeholders such as `$session(2)`.
+    Request(Verbatim, Verbatim, Verbatim),
+    /// Follows a path for this long, by blocking queries or as a stream.
+    Follow(Verbatim, Duration),
+    /// Resolves a name by DNS.
+    Resolve(Verbatim),
 }
 
 words!(Op, "an operation";
@@ -160,6 +169,7 @@ words!(Op, "an operation";
     "register" => Register(tag), "deregister" => Deregister, "maintenance-on" => MaintenanceOn, "maintenance-off" => MaintenanceOff,
     "fail" => Fail(behavior "for", lasts), "remove-from-catalog" => RemoveFromCatalog,
     "external-passing" => ExternalPassing(node), "external-critical" => ExternalCritical(node), "external-gone" => ExternalGone(node),
+    "request" => Request(method, path, body), "follow" => Follow(path "for", lasts), "resolve" => Resolve(name),
 );
 
 impl Op {

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 const DRIFT: RangeInclusive<i64> = -500_000..=500_000;
+const METHODS: &[&str] = &["GET", "PUT", "POST", "DELETE"];
 const SECOND: Duration = Duration::from_secs(1);
 
 fn within<T: PlanSyntax + PartialOrd>(what: &str, value: T, range: RangeInclusive<T>) -> Result<(), String> {
@@ -48,7 +49,11 @@ pub(super) fn drift(plan: &Plan, host: HostId, ppm: i64) -> Result<(), String> {
 }
 
 pub(super) fn scheduled_fault(plan: &Plan, profile: &FaultProfile, scheduled_fault: &ScheduledFault) -> Result<(), String> {
-    if (scheduled_fault.fault.removes_voter() || matches!(scheduled_fault.fault, Fault::Crowd(..))) && profile.jobs != ["user"] {
+    let is_checked = match scheduled_fault.fault {
+        Fault::Wipe(_) | Fault::Rename(_) | Fault::Crowd(..) => profile.jobs == ["user"],
+        ref fault => !fault.removes_voter() || profile.jobs == ["user"] || profile.jobs == ["client"],
+    };
+    if !is_checked {
         return Err(format!("{:?} needs the scenario chaos or turnover: {} cannot check it", scheduled_fault.fault.word(), plan.scenario));
     }
     // The library's programs are written in Rust, and faults strike their hosts too.
@@ -111,8 +116,15 @@ pub(super) fn step(plan: &Plan, profile: &FaultProfile, job: &Job, step: &Step) 
         return Err(format!("key {key:?} must lie right below {:?}, where {} looks", profile.prefix, plan.scenario));
     }
     match step.op {
+        Op::Request(ref method, ..) if !METHODS.contains(&&*method.0) => Err(format!("{:?} must be a method: {}", method.0, list(METHODS))),
+        Op::Request(_, ref path, _) | Op::Follow(ref path, _) if !path.0.starts_with("/v1/") => {
+            Err(format!("{:?} must be a path that begins with /v1/", path.0))
+        }
+        Op::Resolve(ref name) if name.0.len() > 250 || name.0.split('.').any(|label| !(1..64).contains(&label.len())) => {
+            Err(format!("{:?} must be a DNS name such as web.service.consul", name.0))
+        }
         Op::Lock(_, ttl, ..) | Op::PutBrief(_, ttl) => within("the TTL", ttl, SECOND..=8 * SECOND),
-        Op::Watch(_, wait) => within("the wait", wait, SECOND / 1_000..=600 * SECOND),
+        Op::Watch(_, wait) | Op::Follow(_, wait) => within("the wait", wait, SECOND / 1_000..=600 * SECOND),
         _ => Ok(()),
     }
 }

@@ -195,6 +195,11 @@ pub struct InjectedFault {
 }
 
 impl InjectedFault {
+    /// Whether it affects `host`. A partition affects the hosts on both sides.
+    pub fn concerns(&self, host: HostId) -> bool {
+        self.hosts.is_empty() || self.hosts.contains(&host) || matches!(self.fault, Fault::Split(_) | Fault::Minority(..))
+    }
+
     /// Whether an agent was shutting down between `from` and `to`, which ends its blocking queries at once.
     pub fn stops(&self, from: u64, to: u64) -> bool {
         matches!(self.fault, Fault::Stop(_) | Fault::Leave(_)) && self.disturbs(from, to)

@@ -2,7 +2,7 @@
 
 use crate::checker::{Found, Headers, Nanos};
 use crate::record::{HostId, InjectedFault};
-use muster::model::{Index, NodeId};
+use muster::model::{Index, NodeId, Timestamp};
 use muster::state::{CatalogCommand, Command, Reply, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -27,6 +27,8 @@ pub struct Record {
     pub acls: BTreeMap<Index, Vec<String>>,
     /// The sets of voters that entries name, by index.
     pub voters: BTreeMap<Index, Vec<BTreeSet<NodeId>>>,
+    /// Changes of the voters by the index of their joint configuration, committed or not.
+    pub voter_changes: BTreeMap<Index, VoterChange>,
     /// Log records that became durable.
     pub disks: Vec<DiskEvent>,
     /// Disks that were replaced by empty ones.
@@ -81,6 +83,17 @@ pub struct RoleChange {
     pub last: (u64, Index),
 }
 
+/// A leader began to change the voters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VoterChange {
+    /// When the change was first seen.
+    pub at: Nanos,
+    /// The old voters.
+    pub before: BTreeSet<NodeId>,
+    /// The new voters.
+    pub after: BTreeSet<NodeId>,
+}
+
 /// A vote was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Granted {
@@ -117,6 +130,8 @@ pub struct Applied {
     pub tables: Option<Tables>,
     /// The whole command, if it was one that changes something.
     pub whole: Option<Arc<Command>>,
+    /// The leader's wall-clock time in the command.
+    pub stamp: Timestamp,
     /// The state machine's reply.
     pub reply: Reply,
 }

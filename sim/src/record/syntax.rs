@@ -187,6 +187,27 @@ impl PlanSyntax for Arc<str> {
     }
 }
 
+/// A word of printable ASCII, such as a path or compact JSON.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verbatim(pub Arc<str>);
+
+impl<T: Into<Arc<str>>> From<T> for Verbatim {
+    fn from(text: T) -> Verbatim {
+        Verbatim(text.into())
+    }
+}
+
+impl PlanSyntax for Verbatim {
+    fn words(&self) -> String {
+        self.0.to_string()
+    }
+
+    fn read(line: &mut Line<'_>) -> Result<Self, String> {
+        let word = line.word("a word")?;
+        if word.bytes().all(|byte| byte.is_ascii_graphic()) { Ok(word.into()) } else { Err(format!("{word:?} must be printable ASCII")) }
+    }
+}
+
 /// One word: `n1,n2,n3`, or `none`.
 impl<T: PlanSyntax> PlanSyntax for Vec<T> {
     fn words(&self) -> String {

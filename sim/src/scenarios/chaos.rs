@@ -12,6 +12,7 @@ use crate::record::{Prng, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world;
 use crate::world::runtime::disk::FsyncMode;
+use muster::logic::autopilot::DEAD_GRACE;
 use muster::model::simulation::is_planted;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,12 +70,7 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
     let recorder = HistoryRecorder::new();
     let users = workload::start(&cluster.nodes, &plan, &recorder);
     cluster.inject_faults(&plan).await;
-    let has_turnover = plan.scheduled_faults.iter().any(|scheduled| scheduled.fault.removes_voter());
-    if has_turnover && !is_whole_again(&cluster, &plan).await {
-        world::with(|w| {
-            w.fail("J4-everyone-comes-back", format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing"))
-        });
-    }
+    await_returns(&cluster, &plan).await;
     let recovery = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
     for user in users {
         user.await.expect("users' hosts have no faults");
@@ -91,16 +87,23 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
 }
 
 /// Runs the liveness trials on a user's host.
-async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<LivenessProbe> {
+pub(super) async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<LivenessProbe> {
     let (agents, recorder) = (plan.agents(), recorder.clone());
     let trying = nodes.spawn(plan.users[0], async move { workload::trials(&agents, &recorder).await });
     trying.await.expect("users' hosts have no faults")
 }
 
-async fn is_whole_again(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
+/// Waits for the agents that have left or were removed.
+pub(super) async fn await_returns(cluster: &Cluster<RealAgent>, plan: &Plan) {
+    if !plan.scheduled_faults.iter().any(|scheduled| scheduled.fault.removes_voter() || scheduled.lasts > DEAD_GRACE) {
+        return;
+    }
     // An operator's last request may still be waiting for a leader.
     crate::world::runtime::KernelWait::after(Duration::from_secs(8)).await;
-    until(SEATED_WITHIN, || is_one_cluster(cluster, &plan.servers) && crate::harness::recovery::sees_everyone(cluster, plan)).await
+    if !until(SEATED_WITHIN, || is_one_cluster(cluster, &plan.servers) && crate::harness::recovery::sees_everyone(cluster, plan)).await {
+        let message = format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing");
+        world::with(|w| w.fail("J4-everyone-comes-back", message));
+    }
 }
 
 fn violations(checked: &CheckResult) -> Vec<Violation> {

@@ -7,7 +7,9 @@ pub mod chaos;
 pub mod containers;
 pub mod disks;
 pub mod etcd;
+pub mod everything;
 pub mod federation;
+pub mod fresh_proof;
 pub mod gossip_scale;
 pub mod hello;
 pub mod joining;
@@ -80,6 +82,8 @@ pub const ALL: &[Scenario] = &[
         .about("sessions, fenced locks, stalled holders and transactions under faults; every session must expire in the end"),
     with_profile("changes", &changes::PROFILE, |plan| Box::pin(changes::changes(plan)))
         .about("KV writes, change streams, and snapshot save and restore under faults; every change must reach every follower"),
+    with_profile("everything", &everything::PROFILE, |plan| Box::pin(everything::everything(plan)))
+        .about("every kind of request in three datacenters, under faults; every response must be the reference model's"),
     with_profile("turnover", &chaos::TURNOVER, |plan| Box::pin(chaos::chaos(plan)))
         .about("chaos with membership changes: agents leave, are removed or renamed, and return with empty disks"),
     with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
@@ -98,6 +102,8 @@ pub const ALL: &[Scenario] = &[
         .about("a follower restarts right after extending its leader's lease: the vote fence must keep default reads fresh"),
     with_script("mixed-timers", |_| Box::pin(mixed_timers()))
         .about("servers differ in raft_multiplier and the leader is partitioned: its lease must not outlast what followers granted"),
+    with_script("fresh-proof", |_| Box::pin(fresh_proof::fresh_proof()))
+        .about("concurrent consistent reads over slow links: each must wait for a round trip that began after it"),
     with_script("suspended", |_| Box::pin(suspended()))
         .about("a leader's host is suspended until another is elected: on resume its lease must have expired"),
     with_script("comeback", |_| Box::pin(catalog::comeback()))

@@ -55,6 +55,8 @@ pub struct World {
     pub failures: Vec<Violation>,
     /// The observations that invariants check.
     pub seen: Records,
+    /// The observations of servers of other datacenters, whose logs are not that of `seen`.
+    pub seen_elsewhere: BTreeMap<HostId, Records>,
     /// The faults injected so far.
     pub injected: Vec<InjectedFault>,
     /// The human-readable event log.
@@ -107,6 +109,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         connections: Connections::default(),
         failures: Vec::new(),
         seen: Records::default(),
+        seen_elsewhere: BTreeMap::new(),
         injected: Vec::new(),
         journal: Vec::new(),
         journals_requests: false,

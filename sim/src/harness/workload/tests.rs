@@ -60,6 +60,7 @@ impl Store {
         let at = crate::world::now();
         let reply = Reply::Took(holds);
         self.applied.push(Applied {
+            stamp: Default::default(),
             at,
             server: HostId(1),
             process,

@@ -71,21 +71,14 @@ impl Catalog {
 
     fn register(&mut self, node: &NodeSpec, update: NodeUpdate, service: Option<&ServiceSpec>, checks: &[CheckSpec]) {
         let key = fold(node.name.as_str());
-        let fresh = || CatalogNode { node: node.clone(), services: BTreeMap::new(), checks: BTreeMap::new() };
-        match self.nodes.get(&key).map(|catalog_node| catalog_node.node.clone()) {
-            None => {
-                self.drop_renamed(node.id);
-                self.nodes.insert(key.clone(), Arc::new(fresh()));
-            }
-            Some(_) if update == NodeUpdate::Skip => {}
-            Some(held) => {
-                let id = node.id.or(held.id);
-                if held.id.is_some_and(|holder| id != Some(holder)) {
-                    // Another host took the name, and the old node's rows went with it.
-                    self.nodes.insert(key.clone(), Arc::new(fresh()));
-                }
-                self.change(&key, |catalog_node| catalog_node.node = NodeSpec { id, ..node.clone() });
-            }
+        if update == NodeUpdate::Apply || !self.nodes.contains_key(&key) {
+            // A known ID under a new name is a rename. A node with another ID loses the name, and its rows with it.
+            let same_id = self.with_id(node.id).map(|known| fold(known.node.name.as_str()));
+            let same_name = self.nodes.remove(&key).filter(|held| node.id.is_none() || held.node.id.is_none_or(|id| node.id == Some(id)));
+            let known = same_id.and_then(|name| self.nodes.remove(&name)).or(same_name).map(Arc::unwrap_or_clone);
+            let node = NodeSpec { id: node.id.or(known.as_ref().and_then(|known| known.node.id)), ..node.clone() };
+            let (services, checks) = known.map(|known| (known.services, known.checks)).unwrap_or_default();
+            self.nodes.insert(key.clone(), Arc::new(CatalogNode { node, services, checks }));
         }
         self.change(&key, |catalog_node| {
             catalog_node.services.extend(service.map(|spec| (spec.id.clone(), spec.clone())));
@@ -93,11 +86,14 @@ impl Catalog {
         });
     }
 
-    /// A known ID under a new name is a rename.
-    fn drop_renamed(&mut self, id: Option<NodeId>) {
-        if id.is_some() {
-            self.nodes.retain(|_, catalog_node| catalog_node.node.id != id);
-        }
+    /// The node with this name, in any case.
+    pub fn node(&self, name: &str) -> Option<&Arc<CatalogNode>> {
+        self.nodes.get(&fold(name))
+    }
+
+    /// The node with this ID; `None` without an ID.
+    pub fn with_id(&self, id: Option<NodeId>) -> Option<&Arc<CatalogNode>> {
+        self.nodes.values().find(|catalog_node| id.is_some() && catalog_node.node.id == id)
     }
 
     /// Whether every check of an instance and of its node passes; `None` if the instance is not there.
@@ -141,7 +137,8 @@ impl Catalog {
 }
 
 impl CatalogNode {
-    fn checks_of(&self, service: &str) -> impl Iterator<Item = &CheckSpec> {
+    /// The checks that count for an instance: its own and its node's.
+    pub fn checks_of(&self, service: &str) -> impl Iterator<Item = &CheckSpec> {
         self.checks.values().filter(move |check| check.service_id.is_empty() || check.service_id == service)
     }
 

@@ -41,7 +41,19 @@ impl Log {
         let (whole, last_change) = (Some(Arc::new(command)), self.state.last_change());
         let tables = Some(Tables { last_change, digest: digest(&bytes(&self.state)) });
         let (server, process, term) = (HostId(1), 0, 1);
-        self.applied.push(Applied { at, server, process, index, term, command: u128::from(index), state: None, tables, whole, reply });
+        self.applied.push(Applied {
+            stamp: Default::default(),
+            at,
+            server,
+            process,
+            index,
+            term,
+            command: u128::from(index),
+            state: None,
+            tables,
+            whole,
+            reply,
+        });
         self.states.insert(index, self.state.clone());
         index
     }

@@ -28,6 +28,7 @@ fn token(n: u128, lock_index: u64) -> LockToken {
 fn applied(index: Index, command: Command, reply: Reply) -> Applied {
     let at = index * SECOND;
     Applied {
+        stamp: Default::default(),
         at,
         server: HostId(1),
         process: 0,

@@ -2,7 +2,7 @@
 
 use super::{Expected, Row, StateModel};
 use muster::model::{Index, Key, SessionId};
-use muster::state::timers::Timer;
+use muster::state::timers::{Span, Timer};
 use muster::state::{Condition, KvCommand};
 
 struct Write<'a> {
@@ -21,11 +21,11 @@ impl StateModel {
                 }
                 Some(Expected::Took(holds))
             }
-            KvCommand::PutFor { key, value, flags, condition, .. } => {
+            KvCommand::PutFor { key, value, flags, condition, ttl } => {
                 let holds = self.holds(key, *condition);
                 if holds {
                     self.put(index, &Write { key, value, flags: *flags });
-                    self.timers.insert(Timer::Key(key.clone()), index);
+                    self.timers.insert(Timer::Key(key.clone()), Span { length: *ttl, since: index });
                 }
                 Some(Expected::Took(holds))
             }
@@ -53,13 +53,22 @@ impl StateModel {
         }
     }
 
-    fn holds(&self, key: &Key, condition: Condition) -> bool {
-        let existing = self.rows.get(key).map(|row| row.modified);
-        match condition {
-            Condition::Always => true,
-            Condition::Absent => existing.is_none(),
-            Condition::At(index) => existing == Some(index),
+    /// Writes the key that ends with the index.
+    pub(super) fn sequence(&mut self, index: Index, write: &KvCommand) -> Option<Expected> {
+        let mut write = write.clone();
+        let (KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } | KvCommand::Lock { key, .. }) = &mut write else {
+            return Some(Expected::Refused);
+        };
+        *key = Key::from(format!("{}{index:020}", String::from_utf8_lossy(key)).as_str());
+        let key = key.clone();
+        if self.rows.contains_key(&key) {
+            return Some(Expected::Refused);
         }
+        self.kv(index, &write).map(|reply| if reply == Expected::Took(true) { Expected::Created(key) } else { reply })
+    }
+
+    fn holds(&self, key: &Key, condition: Condition) -> bool {
+        holds(condition, self.rows.get(key).map(|row| row.modified))
     }
 
     /// Writing the same content is a no-op, unless it removes the key's TTL.
@@ -100,5 +109,14 @@ impl StateModel {
             (row.holder, row.locks) = (Some(session), row.locks + 1);
         }
         Expected::Took(true)
+    }
+}
+
+/// Whether a row with this `ModifyIndex` meets the condition.
+pub(super) fn holds(condition: Condition, existing: Option<Index>) -> bool {
+    match condition {
+        Condition::Always => true,
+        Condition::Absent => existing.is_none(),
+        Condition::At(index) => existing == Some(index),
     }
 }

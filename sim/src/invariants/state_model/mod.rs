@@ -1,19 +1,70 @@
-//! A reference model of keys, sessions and timers: replays applied commands on plain maps, independently of the
-//! product's tables.
+//! A reference model of the replicated state: replays applied commands on plain maps, independently of the product's
+//! tables.
 
+mod acl;
+mod catalog;
 mod kv;
+mod permissions;
+mod queries;
 mod restore;
 mod sessions;
 mod txn;
 
+pub use acl::{AclModel, ModelToken};
+pub use catalog::NodeVersions;
+pub use permissions::{AccessLevel, Permissions};
+pub use txn::ModelRow;
+
 use crate::checker::Nanos;
+use crate::invariants::catalog::reference::Catalog;
 use crate::record::observation::Applied;
-use muster::model::{Index, Key, LockToken, SessionId};
+use muster::model::{Coordinate, Index, Key, LockToken, SessionId, Timestamp};
+use muster::state::autopilot::AutopilotSettings;
+use muster::state::queries::QuerySpec;
 use muster::state::sessions::SessionSpec;
-use muster::state::timers::{Expiry, Timer};
+use muster::state::timers::{Expiry, Span, Timer};
 use muster::state::{Command, Reply};
 use restore::Restores;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// `CreateIndex` and `ModifyIndex` of a row.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RowVersion {
+    /// `CreateIndex`.
+    pub created: Index,
+    /// `ModifyIndex`.
+    pub modified: Index,
+}
+
+impl RowVersion {
+    /// The version that a write at `index` gives a row.
+    fn after(before: Option<RowVersion>, index: Index) -> RowVersion {
+        RowVersion { created: before.map_or(index, |before| before.created), modified: index }
+    }
+}
+
+/// A row with its version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Versioned<T> {
+    /// The row's content.
+    pub spec: T,
+    /// The row's indexes.
+    pub version: RowVersion,
+}
+
+/// Creates or replaces a row.
+fn store<K: Ord, T>(table: &mut BTreeMap<K, Versioned<T>>, key: K, spec: T, index: Index) {
+    let version = RowVersion::after(table.get(&key).map(|row| row.version), index);
+    table.insert(key, Versioned { spec, version });
+}
+
+/// The first row in which a server's table differs from the model's.
+fn differing<K: Ord + Debug, T: PartialEq + Debug>(what: &str, model: &BTreeMap<K, T>, server: &BTreeMap<K, T>) -> Option<String> {
+    let key = model.keys().chain(server.keys()).find(|key| model.get(key) != server.get(key))?;
+    Some(format!("{what} {key:?} is {:?} in place of {:?}", server.get(key), model.get(key)))
+}
 
 /// A KV entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,14 +83,27 @@ pub struct Row {
     pub holder: Option<SessionId>,
 }
 
-/// Keys, sessions, lock-delays and timers.
+/// The whole replicated state. Tables that seldom change are shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct StateModel {
+    /// Nodes, instances and checks.
+    pub catalog: Catalog,
+    /// The versions of the catalog's rows, by lower-case node name.
+    pub versions: BTreeMap<String, Arc<NodeVersions>>,
+    /// Network coordinates, by lower-case node name.
+    pub coordinates: BTreeMap<String, Coordinate>,
+    /// Prepared queries by ID.
+    pub queries: Arc<BTreeMap<String, Versioned<QuerySpec>>>,
+    /// Tokens, policies and roles.
+    pub acl: Arc<AclModel>,
+    /// Autopilot's settings.
+    pub autopilot: Option<Versioned<AutopilotSettings>>,
+    /// Sessions by ID.
+    pub sessions: BTreeMap<SessionId, Versioned<Arc<SessionSpec>>>,
     rows: BTreeMap<Key, Row>,
-    sessions: BTreeMap<SessionId, SessionSpec>,
     delayed: BTreeMap<SessionId, BTreeSet<Key>>,
-    /// The index at which each timer started, ignoring restores.
-    timers: BTreeMap<Timer, Index>,
+    /// Each timer's length, and the index at which it started, ignoring restores.
+    timers: BTreeMap<Timer, Span>,
     restores: Restores,
     /// The keys that the last command changed.
     touched: BTreeSet<Key>,
@@ -56,8 +120,10 @@ pub enum Expected {
     LockLost,
     /// The command is rejected: no such session or restore.
     Refused,
-    /// The keys that a transaction returns; `None` if it was rolled back.
-    Txn(Option<Vec<(Key, Row)>>),
+    /// The rows that a transaction returns; `None` if it was rolled back.
+    Txn(Option<Vec<ModelRow>>),
+    /// A sequential key was created.
+    Created(Key),
 }
 
 /// A key whose TTL expired.
@@ -77,6 +143,7 @@ impl Expected {
             Expected::Took(false) => *reply == Reply::Took(false),
             Expected::LockLost => matches!(reply, Reply::LockLost(_)),
             Expected::Refused => matches!(reply, Reply::Refused(_)),
+            Expected::Created(key) => matches!(reply, Reply::Created(made) | Reply::Locked(LockToken { key: made, .. }) if made == key),
             Expected::Txn(rows) => txn::is(rows.as_deref(), reply),
         }
     }
@@ -101,27 +168,16 @@ pub fn replay_log(applied: &[Applied], mut look: impl FnMut(&Applied, &StateMode
     for entry in entries(applied).into_values() {
         let refused = matches!(entry.reply, Reply::Refused(_) | Reply::Superseded { .. });
         let expected = match &entry.whole {
-            Some(command) if !refused || is_known(command) => model.apply(entry.index, command),
+            Some(command) if !refused || is_known(command) => model.apply(entry.index, entry.stamp, command),
             Some(_) | None => model.rest(),
         };
         look(entry, &model, expected);
     }
 }
 
-/// Whether the model can predict if such a command is rejected.
+/// Whether [`StateModel::apply`] itself rejects such a command. For the others, see [`StateModel::rejects`].
 fn is_known(command: &Command) -> bool {
-    match command {
-        Command::Kv(_) | Command::Fenced { .. } | Command::Restore(_) => true,
-        Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => false,
-        Command::Session(_)
-        | Command::Expire(_)
-        | Command::Txn(_)
-        | Command::Query(_)
-        | Command::RaiseFormat(_)
-        | Command::NameCluster(_)
-        | Command::Acl(_)
-        | Command::Sequence { .. } => false,
-    }
+    matches!(command, Command::Kv(_) | Command::Fenced { .. } | Command::Sequence { .. } | Command::Restore(_))
 }
 
 impl StateModel {
@@ -160,9 +216,14 @@ impl StateModel {
         log + self.restores.ahead()
     }
 
+    /// The running timers.
+    pub fn timers(&self) -> &BTreeMap<Timer, Span> {
+        &self.timers
+    }
+
     /// The index at which a key's TTL started, if it has one.
     pub fn lives_since(&self, key: &Key) -> Option<Index> {
-        self.timers.get(&Timer::Key(key.clone())).copied()
+        self.timers.get(&Timer::Key(key.clone())).map(|span| span.since)
     }
 
     /// The tokens of all locks that are held.
@@ -175,54 +236,61 @@ impl StateModel {
 
     /// How the state differs from another, in a sentence.
     pub fn difference(&self, other: &StateModel) -> Option<String> {
-        let keys: BTreeSet<&Key> = self.rows.keys().chain(other.rows.keys()).collect();
-        if let Some(key) = keys.into_iter().find(|key| self.rows.get(*key) != other.rows.get(*key)) {
-            return Some(format!("{key:?} is {:?} in place of {:?}", other.rows.get(key), self.rows.get(key)));
-        }
-        if self.sessions != other.sessions {
-            return Some(format!("the sessions are {:?} in place of {:?}", other.sessions(), self.sessions()));
-        }
-        if self.delayed != other.delayed {
-            return Some(format!("lock-delays keep {:?} in place of {:?}", other.delayed, self.delayed));
-        }
-        (self.timers != other.timers).then(|| format!("the timers are {:?} in place of {:?}", other.timers, self.timers))
+        let autopilot = || format!("autopilot has {:?} in place of {:?}", other.autopilot, self.autopilot);
+        differing("key", &self.rows, &other.rows)
+            .or_else(|| differing("session", &self.sessions, &other.sessions))
+            .or_else(|| differing("the lock-delay of", &self.delayed, &other.delayed))
+            .or_else(|| differing("timer", &self.timers, &other.timers))
+            .or_else(|| differing("node", &self.catalog.nodes, &other.catalog.nodes))
+            .or_else(|| differing("the versions of node", &self.versions, &other.versions))
+            .or_else(|| differing("the coordinate of", &self.coordinates, &other.coordinates))
+            .or_else(|| differing("prepared query", &self.queries, &other.queries))
+            .or_else(|| self.acl.difference(&other.acl))
+            .or_else(|| (self.autopilot != other.autopilot).then(autopilot))
     }
 
-    /// Applies the command at a log index. Returns the expected reply, if the model knows it.
-    fn apply(&mut self, log: Index, command: &Command) -> Option<Expected> {
+    /// Whether a server in this state must reject the command, at the leader's time `now`.
+    pub fn rejects(&self, command: &Command, now: Timestamp) -> bool {
+        match command {
+            Command::Catalog(command) | Command::Ordered { command, .. } => self.rejects_catalog(command),
+            Command::Session(command) => self.rejects_session(command),
+            Command::Query(command) => self.rejects_query(command),
+            Command::Acl(command) => self.acl.rejects(command, now),
+            _ if is_known(command) => self.clone().apply(Index::MAX / 2, now, command) == Some(Expected::Refused),
+            _ => false,
+        }
+    }
+
+    /// Applies the command at a log index. Returns the expected reply, if it says more than that the command was
+    /// accepted.
+    pub fn apply(&mut self, log: Index, now: Timestamp, command: &Command) -> Option<Expected> {
         self.rest();
         let index = self.index_of(log);
         match command {
-            Command::Kv(command) => self.kv(index, command),
-            Command::Fenced { token, then } if self.tokens().contains(token) => self.kv(index, then),
-            Command::Fenced { .. } => Some(Expected::LockLost),
-            Command::Session(command) => {
-                self.session(index, command);
-                None
+            Command::Fenced { token, .. } | Command::Sequence { fence: Some(token), .. } if !self.tokens().contains(token) => {
+                return Some(Expected::LockLost);
             }
-            Command::Expire(expired) => {
-                expired.iter().for_each(|expiry| self.expire(index, expiry));
-                None
+            Command::Kv(command) | Command::Fenced { then: command, .. } => return self.kv(index, command),
+            Command::Sequence { write, .. } => return self.sequence(index, write),
+            Command::Txn(ops) => return Some(self.txn(index, ops)),
+            Command::Restore(command) => return Some(self.restore(log, command)),
+            Command::Autopilot { settings, condition } => {
+                let before = self.autopilot.as_ref().map(|row| row.version);
+                let holds = kv::holds(*condition, before.map(|version| version.modified));
+                if holds {
+                    self.autopilot = Some(Versioned { spec: settings.clone(), version: RowVersion::after(before, index) });
+                }
+                return Some(Expected::Took(holds));
             }
-            Command::Txn(ops) => self.txn(index, ops),
-            Command::Catalog(command) => {
-                self.catalog(index, command);
-                None
-            }
-            Command::Ordered { command, .. } => {
-                self.catalog(index, command);
-                None
-            }
-            Command::Restore(command) => Some(self.restore(log, command)),
-            Command::Nothing
-            | Command::Autopilot { .. }
-            | Command::Locate(_)
-            | Command::Query(_)
-            | Command::RaiseFormat(_)
-            | Command::NameCluster(_)
-            | Command::Acl(_)
-            | Command::Sequence { .. } => None,
+            Command::Session(command) => self.session(index, command),
+            Command::Expire(expired) => expired.iter().for_each(|expiry| self.expire(index, expiry)),
+            Command::Catalog(command) | Command::Ordered { command, .. } => self.change_catalog(index, command),
+            Command::Locate(located) => located.iter().for_each(|one| self.locate(one)),
+            Command::Query(command) => self.change_query(index, command),
+            Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
+            Command::Nothing | Command::RaiseFormat(_) | Command::NameCluster(_) => {}
         }
+        None
     }
 
     /// An entry that changes nothing.
@@ -245,7 +313,7 @@ impl StateModel {
 
     /// Whether the expiry refers to the timer's current run.
     fn stands(&self, expiry: &Expiry) -> bool {
-        self.timers.get(&expiry.timer).is_some_and(|since| self.restores.counts_from(*since) == expiry.since)
+        self.timers.get(&expiry.timer).is_some_and(|span| self.restores.counts_from(span.since) == expiry.since)
     }
 }
 

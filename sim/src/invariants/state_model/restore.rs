@@ -1,11 +1,14 @@
 //! The model of a restore, which takes several log entries.
 
-use super::{Expected, Row, StateModel};
+use super::{AclModel, Expected, Row, RowVersion, StateModel, Versioned};
 use crate::record::trace::digest;
 use muster::model::{Index, Key};
 use muster::state::kv::Entry;
+use muster::state::queries::PreparedQuery;
+use muster::state::sessions::Session;
 use muster::state::timers::Timer;
 use muster::state::{RestoreCommand, State};
+use std::sync::Arc;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Restores {
@@ -87,10 +90,24 @@ impl StateModel {
             model.rows.insert(entry.key.clone(), row_of(entry));
         }
         model.delayed = state.sessions().delays().map(|(session, keys)| (session, keys.iter().cloned().collect())).collect();
-        model.sessions = state.sessions().iter().map(|session| (session.id, session.spec.clone())).collect();
-        model.timers = state.timers().rows().iter().map(|(timer, span): (&Timer, _)| (timer.clone(), span.since)).collect();
+        let session = |row: &Arc<Session>| (row.id, versioned(Arc::new(row.spec.clone()), row.create_index, row.modify_index));
+        model.sessions = state.sessions().iter().map(session).collect();
+        let query = |row: &Arc<PreparedQuery>| (row.id.clone(), versioned(row.spec.clone(), row.create_index, row.modify_index));
+        model.queries = Arc::new(state.queries().iter().map(query).collect());
+        model.autopilot = state.autopilot().row().map(|row| versioned(row.settings.clone(), row.create_index, row.modify_index));
+        model.coordinates = state.coordinates().iter().map(|row| (row.node.as_str().to_lowercase(), row.coordinate)).collect();
+        model.acl = Arc::new(AclModel::of(state.acl()));
+        model.copy_catalog(state);
+        // The timers of keys that a large deletion has removed are cleared later.
+        let is_running = |timer: &Timer| !matches!(timer, Timer::Key(key) if state.kv().get(key).and_then(|entry| entry.ttl()).is_none());
+        model.timers =
+            state.timers().rows().iter().filter(|(timer, _)| is_running(timer)).map(|(timer, span)| (timer.clone(), *span)).collect();
         model
     }
+}
+
+pub(super) fn versioned<T>(spec: T, created: Index, modified: Index) -> Versioned<T> {
+    Versioned { spec, version: RowVersion { created, modified } }
 }
 
 pub(super) fn row_of(entry: &Entry) -> Row {

@@ -1,27 +1,30 @@
 //! The model of sessions.
 
-use super::StateModel;
-use muster::model::{CatalogStatus, CheckStatus, Index, Key, SessionId};
-use muster::state::CatalogCommand;
+use super::{StateModel, Versioned, store};
+use crate::invariants::catalog::reference::CatalogNode;
+use muster::model::{Index, Key, SessionId};
 use muster::state::sessions::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec};
-use muster::state::timers::{Expiry, Timer};
+use muster::state::timers::{Expiry, Span, Timer};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl StateModel {
     pub(super) fn session(&mut self, index: Index, command: &SessionCommand) {
         match command {
             SessionCommand::Create { id, spec } => {
-                if spec.ttl.as_ref().is_some_and(|ttl| !ttl.length.is_zero()) {
-                    self.timers.insert(Timer::Session(*id), index);
+                if let Some(ttl) = spec.ttl.as_ref().filter(|ttl| !ttl.length.is_zero()) {
+                    self.timers.insert(Timer::Session(*id), Span { length: ttl.length, since: index });
                 }
-                self.sessions.insert(*id, spec.clone());
+                let node = self.catalog.node(spec.node.as_str()).map_or(&spec.node, |known| &known.node.name).clone();
+                store(&mut self.sessions, *id, Arc::new(SessionSpec { node, ..spec.clone() }), index);
             }
             SessionCommand::Destroy { id } => self.end(index, *id),
         }
     }
 
     pub(super) fn end(&mut self, index: Index, id: SessionId) {
-        let Some(spec) = self.sessions.remove(&id) else { return };
+        let Some(Versioned { spec, .. }) = self.sessions.remove(&id) else { return };
+        Arc::make_mut(&mut self.queries).retain(|_, query| query.spec.session != id.to_string());
         self.timers.remove(&Timer::Session(id));
         let held: BTreeSet<Key> = self.rows.iter().filter(|(_, row)| row.holder == Some(id)).map(|(key, _)| key.clone()).collect();
         for key in &held {
@@ -32,7 +35,7 @@ impl StateModel {
         }
         if !held.is_empty() && !spec.lock_delay.min(MAX_LOCK_DELAY).is_zero() {
             self.delayed.insert(id, held);
-            self.timers.insert(Timer::LockDelay(id), index);
+            self.timers.insert(Timer::LockDelay(id), Span { length: spec.lock_delay.min(MAX_LOCK_DELAY), since: index });
         }
     }
 
@@ -42,7 +45,7 @@ impl StateModel {
             (row.holder, row.modified) = (None, index);
             self.touched.insert(key.clone());
         }
-        self.timers.entry(Timer::Key(key.clone())).and_modify(|since| *since = index);
+        self.timers.entry(Timer::Key(key.clone())).and_modify(|span| span.since = index);
     }
 
     pub(super) fn expire(&mut self, index: Index, expiry: &Expiry) {
@@ -59,28 +62,27 @@ impl StateModel {
         }
     }
 
-    /// Sessions are invalidated when their node is removed, or a check turns critical or is removed.
-    pub(super) fn catalog(&mut self, index: Index, command: &CatalogCommand) {
-        let gone = match command {
-            CatalogCommand::Register { node, checks, .. } => {
-                let critical = checks.iter().filter(|check| check.status == CatalogStatus::Known(CheckStatus::Critical));
-                critical.flat_map(|check| self.standing_on(node.name.as_str(), Some(&check.id))).collect()
-            }
-            CatalogCommand::DeregisterNode { node, .. } => self.standing_on(node.as_str(), None),
-            CatalogCommand::DeregisterCheck { node, check } => self.standing_on(node.as_str(), Some(check)),
-            CatalogCommand::DeregisterService { .. } => Vec::new(),
-        };
-        gone.into_iter().for_each(|id| self.end(index, id));
+    pub(super) fn rejects_session(&self, command: &SessionCommand) -> bool {
+        let SessionCommand::Create { id, spec } = command else { return false };
+        let is_in_use = self.sessions.contains_key(id) || self.delayed.contains_key(id);
+        is_in_use || !self.catalog.node(spec.node.as_str()).is_some_and(|node| supports(node, spec))
     }
 
-    /// The sessions of a node, or those bound to one of its checks.
-    fn standing_on(&self, node: &str, check: Option<&str>) -> Vec<SessionId> {
-        let stands = |spec: &SessionSpec| {
-            let same = spec.node.as_str().eq_ignore_ascii_case(node);
-            same && check.is_none_or(|check| {
-                spec.node_checks.iter().any(|id| id == check) || spec.service_checks.iter().any(|service| service.id == check)
-            })
-        };
-        self.sessions.iter().filter(|(_, spec)| stands(spec)).map(|(id, _)| *id).collect()
+    /// Updates the sessions of a node that has changed. `after` is `None` if it is gone.
+    pub(super) fn follow_node(&mut self, index: Index, before: &CatalogNode, after: Option<&CatalogNode>) {
+        let of_node = self.sessions.iter().filter(|(_, session)| session.spec.node == before.node.name);
+        for (id, spec) in of_node.map(|(id, session)| (*id, session.spec.clone())).collect::<Vec<_>>() {
+            match after.filter(|node| supports(node, &spec)).map(|node| node.node.name.clone()) {
+                None => self.end(index, id),
+                Some(node) if node == spec.node => {}
+                Some(node) => store(&mut self.sessions, id, Arc::new(SessionSpec { node, ..SessionSpec::clone(&spec) }), index),
+            }
+        }
     }
+}
+
+/// Whether every check of the session exists on the node, and none is critical.
+fn supports(node: &CatalogNode, session: &SessionSpec) -> bool {
+    let mut checks = session.node_checks.iter().chain(session.service_checks.iter().map(|check| &check.id));
+    checks.all(|id| node.checks.get(id).is_some_and(|check| check.status.as_str() != "critical"))
 }

@@ -20,6 +20,7 @@ fn applied(server: u8, at: u64, index: u64, kv: KvCommand) -> Applied {
     let command = u128::from(index) * 1_000;
     let reply = Reply::Took(true);
     Applied {
+        stamp: Default::default(),
         at,
         server: HostId(server),
         process: 0,

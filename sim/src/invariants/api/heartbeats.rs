@@ -1,0 +1,40 @@
+//! C5: a TTL check has the status of its last heartbeat until its TTL is over, and is critical from then on.
+
+use super::local::has_restarted;
+use super::{ApiCall, ApiRun, MILLISECOND};
+use crate::checker::Nanos;
+use crate::invariants::catalog::truth::{at_least, at_most};
+use crate::record::Violation;
+use std::time::Duration;
+
+/// The ID of the check whose TTL is short enough to expire.
+pub const BEAT: &str = "beat";
+/// Its TTL.
+pub const BEAT_TTL: Duration = Duration::from_secs(2);
+
+const LATE: Nanos = 100 * MILLISECOND;
+
+pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
+    let path = format!("agent/check/update/{BEAT}");
+    let beats: Vec<&ApiCall> = run.calls.iter().filter(|call| call.url.path == path).collect();
+    let reads = run.calls.iter().filter(|call| call.url.path == "agent/checks" && call.secret().is_none());
+    reads.filter_map(|read| violation(run, &beats, read)).collect()
+}
+
+fn violation(run: &ApiRun, beats: &[&ApiCall], read: &ApiCall) -> Option<Violation> {
+    let mut earlier = beats.iter().filter(|beat| beat.agent == read.agent && beat.time.start < read.time.end);
+    // A heartbeat without a response may arrive at any time.
+    let last = earlier.clone().next_back().filter(|last| last.status() == Some(200) && earlier.all(|beat| beat.response.is_some()))?;
+    let is_disturbed = run
+        .faults
+        .iter()
+        .any(|fault| fault.concerns(read.agent) && fault.disturbs(last.time.start.saturating_sub(super::ELECTION), read.time.end));
+    if is_disturbed || last.time.end > read.time.start || has_restarted(run, last, read.time.end) {
+        return None;
+    }
+    let (status, ttl) = (read.response.as_ref()?.body[BEAT].get("Status")?, BEAT_TTL.as_nanos() as Nanos);
+    let (may_run, may_be_over) = (read.time.start < last.time.end + at_most(ttl) + LATE, read.time.end > last.time.start + at_least(ttl));
+    let is_right = may_run && *status == last.json()["Status"] || may_be_over && status == "critical";
+    let why = format!("{BEAT} is {status}, {} ms after the heartbeat {}", (read.time.end - last.time.end) / MILLISECOND, last.body);
+    (!is_right).then(|| read.violates("C5-ttl-on-time", &why))
+}

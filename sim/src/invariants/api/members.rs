@@ -1,0 +1,79 @@
+//! Q10: a member that has left or died leaves the healthy results in time, and a reachable one never does.
+
+use super::{ApiRun, ELECTION, PRIMARY, REJOINING, SECOND, datacenter_of};
+use crate::checker::Nanos;
+use crate::invariants::state_model::{StateModel, Versioned};
+use crate::record::fault::Traffic;
+use crate::record::observation::VoterChange;
+use crate::record::{Fault, HostId, InjectedFault, PlanSyntax, Violation};
+use muster::state::autopilot::AutopilotSettings;
+use muster::state::checks::SERF_HEALTH;
+
+const ID: &str = "Q10-members-in-catalog";
+
+/// A graceful leave, and for a leader an election.
+const LEFT_WITHIN: Nanos = 10 * SECOND;
+/// The probes of all members, the longest suspicion, and a new leader's time of doubt.
+const DEAD_WITHIN: Nanos = 30 * SECOND;
+
+pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
+    let mut found: Vec<Violation> = run.faults.iter().filter_map(|fault| lingering(run, fault)).collect();
+    found.extend(run.datacenters[PRIMARY].removals.iter().filter_map(|(change, hosts)| forbidden_cleanup(run, change, hosts)));
+    for (before, after) in run.datacenters[PRIMARY].steps().filter(|(_, after)| after.model.replaced().is_none()) {
+        let hosts = before.model.catalog.nodes.keys().filter_map(|name| HostId::from_words(name).ok());
+        for host in hosts.filter(|host| is_healthy(&before.model, *host) && !is_healthy(&after.model, *host)) {
+            let since = after.at.saturating_sub(REJOINING);
+            let explains = |fault: &InjectedFault| fault.disturbs(since, after.at) && may_hide(fault, run);
+            if !run.faults.iter().any(explains) && !run.was_restored(since..after.at) {
+                found.push(Violation { id: ID, message: format!("{host} fails at index {}, but is reachable", after.index), at: after.at });
+            }
+        }
+    }
+    found
+}
+
+/// Autopilot removes a server that has merely failed only if its settings allow that.
+fn forbidden_cleanup(run: &ApiRun, change: &VoterChange, removed: &[HostId]) -> Option<Violation> {
+    let is_deliberate =
+        |host: &&HostId| run.faults.iter().any(|it| it.fault.removes_voter() && it.hosts.contains(host) && it.from <= change.at);
+    let host = removed.iter().find(|host| !is_deliberate(host))?;
+    let mut settings =
+        run.datacenters[PRIMARY].during(change.at.saturating_sub(ELECTION)..change.at).iter().map(|it| it.model.autopilot.as_ref());
+    let allows = |row: &Versioned<AutopilotSettings>| row.spec.cleanup_dead_servers && change.after.len() >= row.spec.min_quorum as usize;
+    let message = format!("autopilot removes {host} and leaves {} voters, against its settings", change.after.len());
+    (!settings.any(|row| row.is_none_or(allows))).then_some(Violation { id: "R15-quorum-margin", message, at: change.at })
+}
+
+/// Whether gossip may lose a member by this fault. Without UDP it falls back to TCP.
+fn may_hide(fault: &InjectedFault, run: &ApiRun) -> bool {
+    let is_local = fault.hosts.iter().all(|host| datacenter_of(*host) == PRIMARY);
+    let is_alone = || !run.faults.iter().any(|other| other != fault && other.disturbs(fault.from, fault.to.unwrap_or(Nanos::MAX)));
+    match fault.fault {
+        Fault::Block(_, Traffic::Udp | Traffic::Port(_)) | Fault::Unlink(..) | Fault::TransferLeader(_) => is_local && !is_alone(),
+        _ => is_local,
+    }
+}
+
+fn lingering(run: &ApiRun, fault: &InjectedFault) -> Option<Violation> {
+    let due = fault.from
+        + match fault.fault {
+            Fault::Leave(_) => LEFT_WITHIN,
+            Fault::Crash(..) | Fault::Stop(_) | Fault::Isolate(_) | Fault::Freeze(_) => DEAD_WITHIN,
+            _ => return None,
+        };
+    let (host, since) = (fault.hosts[0], fault.from.saturating_sub(ELECTION));
+    let is_alone = !run.faults.iter().any(|other| other != fault && other.disturbs(since, due)) && !run.was_restored(since..due);
+    let model = &run.datacenters[PRIMARY].during(due..due).last()?.model;
+    // A member that has left takes its rows with it.
+    let lingers =
+        if matches!(fault.fault, Fault::Leave(_)) { model.catalog.node(&host.to_string()).is_some() } else { is_healthy(model, host) };
+    let message = format!("{host} is still in the results {} s after: {}", (due - fault.from) / SECOND, fault.fault.words());
+    (is_alone && fault.to? > due && datacenter_of(host) == PRIMARY && lingers).then_some(Violation { id: ID, message, at: due })
+}
+
+fn is_healthy(model: &StateModel, host: HostId) -> bool {
+    model
+        .catalog
+        .node(&host.to_string())
+        .is_some_and(|node| node.checks.get(SERF_HEALTH).is_none_or(|check| check.status.as_str() != "critical"))
+}

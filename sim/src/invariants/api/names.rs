@@ -1,0 +1,61 @@
+//! Q1 for DNS: the SRV records of services and prepared queries, and the addresses of nodes.
+//!
+//! A response's body lists `ADDRESS:PORT` of each SRV record, or the address of each A record.
+
+use super::answers::ModelInstance;
+use super::reads::BY_THE_MODEL;
+use super::{ApiCall, ApiRun, failover};
+use crate::invariants::state_model::{Permissions, StateModel};
+use crate::record::Violation;
+use serde_json::Value;
+
+const NOERROR: u16 = 0;
+const NXDOMAIN: u16 = 3;
+
+pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
+    let labels: Vec<&str> = call.url.path.split('.').filter(|label| !label.starts_with("dc") && *label != "consul").collect();
+    let permissions = run.permissions_of(call);
+    let nothing = Permissions::default();
+    let states = || {
+        run.states(call, call.datacenter())
+            .flat_map(|moment| permissions.iter().map(|may| (&moment.model, may.as_ref().unwrap_or(&nothing))))
+    };
+    let mut expected: Box<dyn Iterator<Item = Vec<Value>>> = match labels[..] {
+        [service, "service"] => Box::new(states().map(move |(model, may)| served(model, may, service, None))),
+        [tag, service, "service"] => Box::new(states().map(move |(model, may)| served(model, may, service, Some(tag)))),
+        [name, "node"] => Box::new(states().map(move |(model, may)| {
+            let node = model.catalog.node(name).filter(|node| may.reads("node", node.node.name.as_str()));
+            node.iter().map(|node| node.node.address.clone().into()).collect()
+        })),
+        [name, "query"] => Box::new(failover::results(run, call, name, target).map(|found| found.map(|(_, all)| all).unwrap_or_default())),
+        _ => return None,
+    };
+    let is_calm = run.is_calm_during(call);
+    let Some(response) = call.response.as_deref().filter(|response| matches!(response.status, NOERROR | NXDOMAIN)) else {
+        let has_token = !permissions.contains(&None) && labels.last() != Some(&"query");
+        return (is_calm && has_token).then(|| call.violates(BY_THE_MODEL, "DNS fails without a fault"));
+    };
+    // During an outage an agent applies its own check results.
+    let own = format!("{}:", call.agent.ip());
+    let compared = |records: &[Value]| {
+        let mut records: Vec<String> =
+            records.iter().filter_map(Value::as_str).filter(|it| is_calm || !it.starts_with(&own)).map(Into::into).collect();
+        records.sort();
+        records.dedup();
+        records
+    };
+    let (actual, newest) = (compared(response.body.as_array()?), expected.next()?);
+    let is_right = compared(&newest) == actual || expected.any(|records| compared(&records) == actual);
+    (!is_right).then(|| call.violates(BY_THE_MODEL, &format!("the model has {}", Value::from(newest))))
+}
+
+fn served(model: &StateModel, may: &Permissions, service: &str, tag: Option<&str>) -> Vec<Value> {
+    let is_served =
+        |it: &ModelInstance<'_>| tag.is_none_or(|tag| it.has_tag(tag)) && it.checks().all(|check| check.status.as_str() != "critical");
+    ModelInstance::of(model, may, service).into_iter().filter(is_served).map(target).collect()
+}
+
+fn target(instance: ModelInstance<'_>) -> Value {
+    let address = if instance.spec.address.is_empty() { &instance.node.rows.node.address } else { &instance.spec.address };
+    format!("{address}:{}", instance.spec.port).into()
+}

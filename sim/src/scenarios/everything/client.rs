@@ -1,0 +1,195 @@
+//! A client that sends the requests of its plan and records them. It knows nothing of their meaning.
+
+use super::placeholders;
+use crate::harness::dns::{self, DnsResponse, DnsTransport};
+use crate::harness::workload::{Connection, NextChunk, NoReply, Reply};
+use crate::invariants::api::{ApiCall, ApiResponse, DNS, Url, datacenter_of};
+use crate::plan::{Op, Schedule};
+use crate::record::{HostId, Prng};
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// Longer than an agent holds a request while there is no leader.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const DNS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause before a blocking query that has failed is sent again.
+const BACKOFF: Duration = Duration::from_millis(400);
+
+#[derive(Default)]
+struct ClientLog {
+    calls: Vec<ApiCall>,
+    /// The last archive of each datacenter.
+    archives: BTreeMap<String, Bytes>,
+}
+
+/// The requests of all clients.
+#[derive(Clone, Default)]
+pub(super) struct SharedLog(Arc<Mutex<ClientLog>>);
+
+impl SharedLog {
+    pub fn take_calls(&self) -> Vec<ApiCall> {
+        std::mem::take(&mut self.lock().calls)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ClientLog> {
+        self.0.lock().expect("no panic while held")
+    }
+}
+
+pub(super) struct ApiClient {
+    connection: Connection,
+    log: SharedLog,
+}
+
+impl ApiClient {
+    pub fn new(agent: HostId, log: SharedLog) -> ApiClient {
+        ApiClient { connection: Connection::new(agent), log }
+    }
+
+    pub async fn run(mut schedule: Schedule, log: SharedLog) {
+        let mut client = ApiClient::new(schedule.plan.servers[0], log);
+        while let Some((step, mut rng)) = schedule.next().await {
+            client.connection.turn_to(step.agent);
+            let datacenter = |path: &str| Url::parse(path).param("dc").unwrap_or(datacenter_of(step.agent)).to_owned();
+            match &step.op {
+                Op::Request(method, path, body) if path.0.starts_with("/v1/snapshot") => {
+                    client.snapshot(&method.0, &path.0, &body.0, datacenter(&path.0)).await;
+                }
+                Op::Request(method, path, body) => {
+                    let state = placeholders::recent_state(&datacenter(&path.0), &mut rng);
+                    let body = if &*body.0 == "-" { String::new() } else { placeholders::fill(&body.0, &state) };
+                    client.send(&method.0, &placeholders::fill(&path.0, &state), body).await;
+                }
+                Op::Follow(path, lasts) => {
+                    let path = placeholders::fill(&path.0, &placeholders::recent_state(&datacenter(&path.0), &mut rng));
+                    let end = now() + lasts.as_nanos() as u64;
+                    if Url::parse(&path).has("stream") { client.stream(&path, end).await } else { client.watch(&path, end).await }
+                }
+                Op::Resolve(name) => client.resolve(&name.0, &mut rng).await,
+                _ => unreachable!("plans are checked for the operations of their programs"),
+            }
+        }
+    }
+
+    /// A call that begins now.
+    fn call(&self, method: &str, path: &str) -> ApiCall {
+        let (agent, url, time) = (self.connection.to(), Url::parse(path), now()..now());
+        let process = world::with(|w| w.host(agent).process);
+        ApiCall { agent, process, method: method.to_owned(), url, body: String::new(), time, response: None, known: None }
+    }
+
+    fn record(&self, call: ApiCall, response: Option<ApiResponse>) -> Option<Arc<ApiResponse>> {
+        let response = response.map(Arc::new);
+        self.log.lock().calls.push(ApiCall { time: call.time.start..now(), response: response.clone(), ..call });
+        response
+    }
+
+    pub async fn send(&mut self, method: &str, path: &str, body: String) -> Option<Arc<ApiResponse>> {
+        self.exchange(ApiCall { body, ..self.call(method, path) }, path, TIMEOUT).await
+    }
+
+    async fn exchange(&mut self, call: ApiCall, path: &str, timeout: Duration) -> Option<Arc<ApiResponse>> {
+        match self.connection.ask(call.method.parse().ok()?, path, call.body.clone().into(), timeout).await {
+            Err(NoReply::NotSent) => None,
+            reply => self.record(call, reply.ok().map(response)),
+        }
+    }
+
+    /// Saves an archive, or restores `$archive(DC)` or `$damaged(DC)`. The log shows the effect.
+    async fn snapshot(&mut self, method: &str, path: &str, body: &str, datacenter: String) {
+        let (kind, source) = body.trim_end_matches(')').split_once('(').unwrap_or_default();
+        let mut archive = self.log.lock().archives.get(source).map(|archive| archive.to_vec()).unwrap_or_default();
+        if kind == "$damaged" {
+            archive.truncate(archive.len().saturating_sub(9));
+        }
+        let Ok(method) = method.parse() else { return };
+        match self.connection.ask(method, path, archive.into(), TIMEOUT).await {
+            Ok(reply) if reply.status == 200 && source.is_empty() => drop(self.log.lock().archives.insert(datacenter, reply.body)),
+            Ok(_) | Err(_) => {}
+        }
+    }
+
+    async fn watch(&mut self, path: &str, end: u64) {
+        let mut known: Option<Arc<ApiResponse>> = None;
+        while let Some(wait) = end.checked_sub(now()).map(Duration::from_nanos).filter(|wait| wait.as_millis() > 0) {
+            let separator = if path.contains('?') { '&' } else { '?' };
+            let blocking = known.as_ref().map(|known| format!("{path}{separator}index={}&wait={}ms", known.index, wait.as_millis()));
+            let path = blocking.as_deref().unwrap_or(path);
+            let response = self.exchange(ApiCall { known: known.clone(), ..self.call("GET", path) }, path, wait + TIMEOUT).await;
+            match response {
+                Some(response) if response.index > 0 && matches!(response.status, 200 | 404) => known = Some(response),
+                // After an error, a client reads again without an index.
+                _ => {
+                    known = None;
+                    KernelWait::after(BACKOFF).await;
+                }
+            }
+        }
+    }
+
+    /// Records each event as the read that must give the same rows.
+    async fn stream(&mut self, path: &str, end: u64) {
+        let (opened, mut text) = (self.call("GET", path), String::new());
+        let Ok(mut stream) = Connection::follow(opened.agent, path, &[], TIMEOUT).await else { return };
+        while let NextChunk::Bytes(bytes) = stream.more(Duration::from_nanos(end.saturating_sub(now()))).await {
+            text.push_str(&String::from_utf8_lossy(&bytes));
+            while let Some(length) = text.find("\n\n") {
+                let block: String = text.drain(..length + 2).collect();
+                let event = block.split_once("data: ").filter(|_| block.contains("event: change"));
+                let Some(event) = event.and_then(|(_, json)| serde_json::from_str::<Value>(json).ok()) else { continue };
+                let index = event["Index"].as_u64().unwrap_or(0);
+                for change in event["Changes"].as_array().into_iter().flatten() {
+                    let mut read = opened.clone();
+                    read.url.path = format!("kv/{}", change["Key"].as_str().unwrap_or_default());
+                    read.url.params.push(("at".to_owned(), index.to_string()));
+                    let status = if change["Deleted"] == true { 404 } else { 200 };
+                    self.record(read, Some(ApiResponse { status, body: json!([change["Entry"]]), ..ApiResponse::default() }));
+                }
+                if let Some(rows) = event.get("Instances").or(event.get("Services")) {
+                    self.record(opened.clone(), Some(ApiResponse { status: 200, index, body: rows.clone(), ..ApiResponse::default() }));
+                }
+            }
+        }
+    }
+
+    async fn resolve(&mut self, name: &str, rng: &mut Prng) {
+        let (call, is_node) = (self.call(DNS, name), name.contains(".node."));
+        let (question, over) = ((name, if is_node { dns::A } else { dns::SRV }), *rng.pick(&[DnsTransport::Udp, DnsTransport::Tcp]));
+        match dns::lookup(call.agent.addr(dns::DNS), question, over, rng.below(65_536) as u16, DNS_TIMEOUT).await {
+            // A bit that flips in a datagram is no fault of the agent.
+            Ok(response) if over == DnsTransport::Tcp || !corrupts() => drop(self.record(call, response.map(|it| records(&it, is_node)))),
+            Err(message) if over == DnsTransport::Tcp || !corrupts() => world::with(|w| w.fail("A1-answer-shape", message)),
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+fn corrupts() -> bool {
+    world::with(|w| w.injected.iter().any(|injected| injected.fault.word() == "corrupt"))
+}
+
+fn response(reply: Reply) -> ApiResponse {
+    let header = |name: &str| reply.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    ApiResponse {
+        status: reply.status,
+        index: header("x-consul-index").parse().unwrap_or(0),
+        body: serde_json::from_slice(&reply.body).unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()),
+        is_cache_hit: header("x-cache") == "HIT",
+        has_own_checks: header("x-muster-own-checks") == "true",
+    }
+}
+
+fn records(response: &DnsResponse, is_node: bool) -> ApiResponse {
+    let address =
+        |name: &str| response.addresses.iter().find(|(owner, ..)| owner.eq_ignore_ascii_case(name)).map(|(_, ip, _)| ip.to_string());
+    let body = match is_node {
+        true => response.addresses.iter().map(|(_, ip, _)| ip.to_string()).collect(),
+        false => response.services.iter().map(|(target, port, _)| format!("{}:{port}", address(target).unwrap_or_default())).collect(),
+    };
+    ApiResponse { status: response.rcode.into(), body, ..ApiResponse::default() }
+}
