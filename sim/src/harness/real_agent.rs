@@ -215,7 +215,5 @@ pub fn final_states(cluster: &Cluster<RealAgent>) -> Vec<FinalState> {
 
 /// The state of the leader of the highest term.
 pub fn leader_state(cluster: &Cluster<RealAgent>) -> Option<State> {
-    let mut leaders: Vec<(u64, RealAgent)> = cluster.agents().into_values().filter_map(|agent| Some((agent.leads()?, agent))).collect();
-    leaders.sort_by_key(|(term, _)| *term);
-    Some(leaders.pop()?.1.0.raft()?.view().state.clone())
+    Some(cluster.agent(cluster.leader()?)?.0.raft()?.view().state.clone())
 }
