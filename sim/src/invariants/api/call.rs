@@ -63,6 +63,8 @@ pub struct ApiResponse {
     pub index: Index,
     /// The body. One that is not JSON is a string.
     pub body: Value,
+    /// `X-Consul-Lastcontact` plus `Age`: how stale the agent says that the rows are.
+    pub staleness: Option<Nanos>,
     /// `X-Cache: HIT`.
     pub is_cache_hit: bool,
     /// `X-Muster-Own-Checks`: the agent has applied its own check results to the rows.

@@ -2,7 +2,7 @@
 
 use super::answers::{ModelInstance, rendered, selected};
 use super::pattern::ModelResponse;
-use super::{ApiCall, ApiRun};
+use super::{ApiCall, ApiRun, DNS, STARTUP};
 use crate::invariants::state_model::Permissions;
 use muster::state::queries::ServiceQuery;
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ fn results_within(run: &ApiRun, call: &ApiCall, name: &str, show: Show, depth: u
         };
         let secret = Some(&*query.token).filter(|token| !token.is_empty()).or(run.secret_of(call));
         found.extend(run.permissions(call, secret, call.datacenter()).contains(&None).then_some(Err(403)));
-        QueryExecution { run, call, query: &query.service, secret, show, depth, found: &mut found }.fail_over();
+        QueryExecution { run, call, query: &query.service, secret, show, depth, found: &mut found, has_evidence: true }.fail_over();
     }
     found
 }
@@ -56,6 +56,8 @@ struct QueryExecution<'a> {
     /// How many states to consider.
     depth: usize,
     found: &'a mut Vec<Executed>,
+    /// Whether each datacenter so far may have had no instance.
+    has_evidence: bool,
 }
 
 impl QueryExecution<'_> {
@@ -72,7 +74,10 @@ impl QueryExecution<'_> {
         );
         for nearest in orders {
             let names = nearest.into_iter().take(self.query.nearest_n as usize).chain(self.query.datacenters.iter().map(String::as_str));
-            if names.filter(|name| *name != home && run.datacenters.contains_key(*name)).all(|name| self.may_pass(name)) {
+            self.has_evidence = true;
+            let is_empty = names.filter(|name| *name != home && run.datacenters.contains_key(*name)).all(|name| self.may_pass(name));
+            // A resolver caches an empty answer, so DNS gives one only if every datacenter has responded.
+            if is_empty && (self.has_evidence || self.call.method != DNS) {
                 self.found.push(Ok((home.to_owned(), Vec::new())));
             }
         }
@@ -84,14 +89,17 @@ impl QueryExecution<'_> {
         let is_local = datacenter == call.datacenter();
         let permissions = run.permissions(call, self.secret, datacenter);
         let is_denied = permissions.contains(&None);
-        let mut may_pass = !is_local && (is_denied || !run.is_calm(call.agent, datacenter, call.time.clone()));
+        let may_be_silent = !is_local && !run.is_calm(call.agent, datacenter, call.time.clone());
+        // At first the datacenters do not know each other.
+        let mut may_be_empty = !is_local && (is_denied || run.lagging(call, datacenter).start < STARTUP);
         let mut states: Vec<_> = run.states(call, datacenter).take(self.depth).map(|moment| &moment.model).collect();
         states.dedup_by(|one, other| one.versions == other.versions);
         for (model, may) in states.iter().flat_map(|model| permissions.iter().flatten().map(move |may: &Permissions| (model, may))) {
             let instances: Vec<Value> = selected(model, may, self.query).into_iter().map(self.show).collect();
-            may_pass |= instances.is_empty();
+            may_be_empty |= instances.is_empty();
             self.found.extend((!instances.is_empty()).then(|| Ok((datacenter.to_owned(), instances))));
         }
-        may_pass
+        self.has_evidence &= may_be_empty;
+        may_be_empty || may_be_silent
     }
 }

@@ -4,7 +4,7 @@ use super::local::has_restarted;
 use super::{ApiCall, ApiRun, MILLISECOND};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
-use crate::record::Violation;
+use crate::record::{Fault, Violation};
 use std::time::Duration;
 
 /// The ID of the check whose TTL is short enough to expire.
@@ -12,13 +12,26 @@ pub const BEAT: &str = "beat";
 /// Its TTL.
 pub const BEAT_TTL: Duration = Duration::from_secs(2);
 
+const ID: &str = "C5-ttl-on-time";
 const LATE: Nanos = 100 * MILLISECOND;
 
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
     let path = format!("agent/check/update/{BEAT}");
     let beats: Vec<&ApiCall> = run.calls.iter().filter(|call| call.url.path == path).collect();
     let reads = run.calls.iter().filter(|call| call.url.path == "agent/checks" && call.secret().is_none());
-    reads.filter_map(|read| violation(run, &beats, read)).collect()
+    reads.filter_map(|read| violation(run, &beats, read).or_else(|| revived(run, &beats, read))).collect()
+}
+
+/// An agent that was down for much longer than the TTL does not restore the last status.
+fn revived(run: &ApiRun, beats: &[&ApiCall], read: &ApiCall) -> Option<Violation> {
+    let crashes = run.faults.iter().filter(|it| matches!(it.fault, Fault::Crash(..)) && it.hosts == [read.agent]);
+    let long = crashes.filter_map(|it| it.to.filter(|to| to - it.from > 3 * BEAT_TTL.as_nanos() as Nanos));
+    let back = long.filter(|back| *back < read.time.start).max()?;
+    let has_beaten = beats.iter().any(|beat| beat.agent == read.agent && beat.time.end > back && beat.time.start < read.time.end);
+    let has_wrong_clock = run.faults.iter().any(|it| matches!(it.fault, Fault::WallStep(..) | Fault::WallRate(..)));
+    let status = read.response.as_ref()?.body[BEAT].get("Status")?;
+    (!has_beaten && !has_wrong_clock && status != "critical")
+        .then(|| read.violates(ID, &format!("{BEAT} is {status} after a long downtime")))
 }
 
 fn violation(run: &ApiRun, beats: &[&ApiCall], read: &ApiCall) -> Option<Violation> {
@@ -36,5 +49,5 @@ fn violation(run: &ApiRun, beats: &[&ApiCall], read: &ApiCall) -> Option<Violati
     let (may_run, may_be_over) = (read.time.start < last.time.end + at_most(ttl) + LATE, read.time.end > last.time.start + at_least(ttl));
     let is_right = may_run && *status == last.json()["Status"] || may_be_over && status == "critical";
     let why = format!("{BEAT} is {status}, {} ms after the heartbeat {}", (read.time.end - last.time.end) / MILLISECOND, last.body);
-    (!is_right).then(|| read.violates("C5-ttl-on-time", &why))
+    (!is_right).then(|| read.violates(ID, &why))
 }

@@ -1,13 +1,15 @@
 //! Q10: a member that has left or died leaves the healthy results in time, and a reachable one never does.
 
-use super::{ApiRun, ELECTION, PRIMARY, REJOINING, SECOND, datacenter_of};
+use super::{ApiRun, ELECTION, ModelHistory, PRIMARY, REJOINING, SECOND, datacenter_of};
 use crate::checker::Nanos;
+use crate::invariants::catalog::reference::CatalogNode;
 use crate::invariants::state_model::{StateModel, Versioned};
 use crate::record::fault::Traffic;
 use crate::record::observation::VoterChange;
 use crate::record::{Fault, HostId, InjectedFault, PlanSyntax, Violation};
 use muster::state::autopilot::AutopilotSettings;
 use muster::state::checks::SERF_HEALTH;
+use std::sync::Arc;
 
 const ID: &str = "Q10-members-in-catalog";
 
@@ -16,9 +18,13 @@ const LEFT_WITHIN: Nanos = 10 * SECOND;
 /// The probes of all members, the longest suspicion, and a new leader's time of doubt.
 const DEAD_WITHIN: Nanos = 30 * SECOND;
 
+/// The time that an unknown node is given, and the passes before and after it.
+const REAPED_WITHIN: Nanos = 190 * SECOND;
+
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
     let mut found: Vec<Violation> = run.faults.iter().filter_map(|fault| lingering(run, fault)).collect();
     found.extend(run.datacenters[PRIMARY].removals.iter().filter_map(|(change, hosts)| forbidden_cleanup(run, change, hosts)));
+    found.extend(run.datacenters.iter().filter_map(|(name, history)| ghost(run, name, history)));
     for (before, after) in run.datacenters[PRIMARY].steps().filter(|(_, after)| after.model.replaced().is_none()) {
         let hosts = before.model.catalog.nodes.keys().filter_map(|name| HostId::from_words(name).ok());
         for host in hosts.filter(|host| is_healthy(&before.model, *host) && !is_healthy(&after.model, *host)) {
@@ -42,6 +48,23 @@ fn forbidden_cleanup(run: &ApiRun, change: &VoterChange, removed: &[HostId]) -> 
     let allows = |row: &Versioned<AutopilotSettings>| row.spec.cleanup_dead_servers && change.after.len() >= row.spec.min_quorum as usize;
     let message = format!("autopilot removes {host} and leaves {} voters, against its settings", change.after.len());
     (!settings.any(|row| row.is_none_or(allows))).then_some(Violation { id: "R15-quorum-margin", message, at: change.at })
+}
+
+/// A node that has a `serfHealth` check and is no member is removed, if one leader stays long enough.
+fn ghost(run: &ApiRun, datacenter: &str, history: &ModelHistory) -> Option<Violation> {
+    let since = run.end.checked_sub(REAPED_WITHIN).filter(|since| history.elections.iter().all(|role| role.at < *since))?;
+    let is_ghost = |name: &str, model: &StateModel| {
+        let is_member = HostId::from_words(name).is_ok_and(|host| datacenter_of(host) == datacenter);
+        !is_member && model.replaced().is_none() && model.catalog.node(name).is_some_and(|node| node.checks.contains_key(SERF_HEALTH))
+    };
+    let states = history.during(since..run.end);
+    let first = &states[0].model.catalog.nodes;
+    let stays = |(name, node): &(&String, &Arc<CatalogNode>)| {
+        states.iter().all(|it| is_ghost(name, &it.model) && it.model.catalog.nodes[*name].node == node.node)
+    };
+    let (name, _) = first.iter().find(stays)?;
+    let message = format!("{name} is no member of {datacenter}, and has been in its catalog for {} s", REAPED_WITHIN / SECOND);
+    Some(Violation { id: ID, message, at: run.end })
 }
 
 /// Whether gossip may lose a member by this fault. Without UDP it falls back to TCP.

@@ -29,7 +29,7 @@ pub use local::{GUEST, REASON};
 
 use super::state_model::Permissions;
 use crate::checker::Nanos;
-use crate::record::{HostId, InjectedFault, Record, Violation};
+use crate::record::{Fault, HostId, InjectedFault, Record, Violation};
 use history::Moment;
 use muster::logic::query::Query;
 use std::collections::BTreeMap;
@@ -49,6 +49,8 @@ const ELECTION: Nanos = super::catalog::exemptions::ELECTION;
 const REJOINING: Nanos = super::catalog::exemptions::RECOVERY;
 /// Gossip declares no member dead sooner.
 const SUSPICION: Nanos = 3 * SECOND;
+/// How long a leader without a quorum, or a client agent with a silent server, may take itself for current.
+const UNNOTICED: Nanos = 5 * SECOND;
 /// How far followers, caches and replicas may lag without faults.
 const LAG: Nanos = 1_500 * MILLISECOND;
 
@@ -135,7 +137,14 @@ impl ApiRun {
 
     /// The states that a response may show, newest first.
     fn states(&self, call: &ApiCall, datacenter: &str) -> impl Iterator<Item = &Moment> + use<'_> {
-        let time = if call.is_linearizable() { call.time.clone() } else { self.lagging(call, datacenter) };
+        let mut time = if call.is_linearizable() { call.time.clone() } else { self.lagging(call, datacenter) };
+        // The staleness that an agent reports is true, unless a fault has held messages back or stopped its clock.
+        let only_drops = |it: &InjectedFault| {
+            matches!(it.fault, Fault::Isolate(_) | Fault::Split(_) | Fault::Unlink(..) | Fault::Crash(..) | Fault::Reset(_))
+        };
+        if let Some(staleness) = call.response.as_ref().and_then(|it| it.staleness).filter(|_| self.faults.iter().all(only_drops)) {
+            time.start = time.start.max(call.time.start.saturating_sub(staleness + UNNOTICED));
+        }
         self.datacenters.get(datacenter).map(|history| history.during(time)).unwrap_or_default().iter().rev()
     }
 

@@ -44,7 +44,8 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
         records.dedup();
         records
     };
-    let (actual, newest) = (compared(response.body.as_array()?), expected.next()?);
+    let Some(newest) = expected.next() else { return Some(call.violates(BY_THE_MODEL, "a datacenter with instances did not respond")) };
+    let actual = compared(response.body.as_array()?);
     let is_right = compared(&newest) == actual || expected.any(|records| compared(&records) == actual);
     (!is_right).then(|| call.violates(BY_THE_MODEL, &format!("the model has {}", Value::from(newest))))
 }

@@ -80,8 +80,10 @@ impl TimerRun<'_> {
         let Command::Expire(expired) = entry.whole.as_deref()? else { return None };
         expired.iter().find(|expiry| expiry.timer == *self.timer)?;
         let leader = self.history.elections.iter().find(|role| role.term == entry.term)?;
+        // A later request may have renewed a new key of the same name.
+        let is_before = |call: &ApiCall| matches!(self.timer, Timer::Session(_)) && call.time.start < entry.at || call.time.end < entry.at;
         let has_renewed =
-            |call: &&ApiCall| call.response.as_ref().is_some_and(|it| it.status == 200 && it.body != false) && call.time.end < entry.at;
+            |call: &&ApiCall| call.response.as_ref().is_some_and(|it| it.status == 200 && it.body != false) && is_before(call);
         let start = self.renewals().filter(has_renewed).map(|call| call.time.start).fold(self.set.at.max(leader.at), Nanos::max);
         let ran = entry.at.saturating_sub(start).saturating_sub(self.frozen(leader.server, start, entry.at));
         let message = format!("{:?} ended after {} ms, and {} ms are guaranteed", self.timer, ran / 1_000_000, self.life() / 1_000_000);

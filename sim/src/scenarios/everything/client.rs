@@ -179,6 +179,10 @@ fn response(reply: Reply) -> ApiResponse {
         status: reply.status,
         index: header("x-consul-index").parse().unwrap_or(0),
         body: serde_json::from_slice(&reply.body).unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()),
+        staleness: header("x-consul-lastcontact")
+            .parse::<u64>()
+            .ok()
+            .map(|millis| (millis + header("age").parse::<u64>().unwrap_or(0) * 1_000).saturating_mul(1_000_000)),
         is_cache_hit: header("x-cache") == "HIT",
         has_own_checks: header("x-muster-own-checks") == "true",
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The servers of dc2 and dc3.
 const REMOTE: [HostId; 2] = [HostId(21), HostId(31)];
-const LONG_RUN: Duration = Duration::from_secs(170);
+const LONG_RUN: Duration = Duration::from_secs(240);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Faults are further apart than elsewhere: time limits apply only between them.
@@ -117,7 +117,7 @@ fn lone_faults(plan: &Plan, client: HostId, rng: &mut Prng) -> Vec<ScheduledFaul
     let repeated = |lasts: Duration, every: Duration, fault: Fault| {
         (0..3).map(|n| ScheduledFault { at: at + every * n, lasts, fault: fault.clone() }).collect::<Vec<_>>()
     };
-    match rng.below(11) {
+    match rng.below(13) {
         _ if plan.storm == LONG_RUN => lasting(Fault::Crash(FaultTarget::At(server), Crash::Power)),
         0 => lasting(Fault::Leave(target)),
         1 => lasting(rng.pick(&[Fault::Crash(target, Crash::Power), Fault::Stop(target), Fault::Isolate(target)]).clone()),
@@ -126,6 +126,8 @@ fn lone_faults(plan: &Plan, client: HostId, rng: &mut Prng) -> Vec<ScheduledFaul
         4 => lasting(Fault::Crash(FaultTarget::At(*rng.pick(&REMOTE)), Crash::Power)),
         5 => repeated(5 * SECOND, 9 * SECOND, Fault::Freeze(FaultTarget::At(REMOTE[0]))),
         6 => repeated(SECOND, 8 * SECOND, Fault::Crash(FaultTarget::AtLeaderOr(server), Crash::Process)),
+        11 => lasting(Fault::Split(vec![server, client])),
+        12 => repeated(7 * SECOND, 10 * SECOND, Fault::Crash(FaultTarget::At(client), Crash::Process)),
         // A follower falls behind, and catches up by a snapshot.
         7 | 8 => plan
             .servers

@@ -78,10 +78,14 @@ async fn observe(plan: Arc<Plan>) -> Observed {
     let primary = Plan { clients: local, programs: Vec::new(), ..Plan::clone(&plan) };
     super::chaos::await_returns(&cluster, &primary).await;
     let trials = HistoryRecorder::new();
-    let recovery = settle(&cluster, &primary, || super::chaos::prove(&cluster.nodes, &primary, &trials)).await;
-    for client in clients {
-        client.await.expect("users' hosts have no faults");
-    }
+    // The clients could delete the keys of the trials.
+    let prove = async || {
+        for client in clients {
+            client.await.expect("users' hosts have no faults");
+        }
+        super::chaos::prove(&cluster.nodes, &primary, &trials).await
+    };
+    let recovery = settle(&cluster, &primary, prove).await;
     await_sync(&cluster, &primary, &log).await;
 
     let mut record = world::with(|w| w.seen.take());

@@ -34,7 +34,8 @@ impl RandomRequest<'_> {
                 let variants = [String::new(), format!("&acquire={session}"), format!("&ttl={ttl}"), format!("&fence={fence}")];
                 return put(format!("kv/q/?sequence{}", self.0.pick(&variants)), value);
             }
-            7..=9 => format!("&cas=$index({key})"),
+            7 | 8 => format!("&cas=$index({key})"),
+            9 => return put(format!("kv/{key}?cas={}", self.below(2)), json!(1)),
             10..=14 => format!("&acquire={session}"),
             15 => format!("&release={}", if self.one_in(3) { session } else { format!("$holder({key})") }),
             16 | 17 => format!("&ttl={ttl}"),
@@ -325,6 +326,6 @@ impl RandomRequest<'_> {
             7..=9 => return put(format!("agent/check/update/{}-ttl", self.of(&["node", id, id])), json!({"Status": self.status()})),
             _ => service["Check"] = check("CheckID", format!("{id}-ttl")),
         }
-        put("agent/service/register", service)
+        put(format!("agent/service/register{}", self.of(&["", "?replace-existing-checks"])), service)
     }
 }
