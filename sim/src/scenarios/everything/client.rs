@@ -17,6 +17,8 @@ use std::time::Duration;
 /// Longer than an agent holds a request while there is no leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The record type of reverse lookups.
+const PTR: u16 = 12;
 /// The pause before a blocking query that has failed is sent again.
 const BACKOFF: Duration = Duration::from_millis(400);
 
@@ -159,7 +161,14 @@ impl ApiClient {
 
     async fn resolve(&mut self, name: &str, rng: &mut Prng) {
         let (call, is_node) = (self.call(DNS, name), name.contains(".node."));
-        let (question, over) = ((name, if is_node { dns::A } else { dns::SRV }), *rng.pick(&[DnsTransport::Udp, DnsTransport::Tcp]));
+        let kind = if name.ends_with(".arpa") {
+            PTR
+        } else if is_node {
+            dns::A
+        } else {
+            dns::SRV
+        };
+        let (question, over) = ((name, kind), *rng.pick(&[DnsTransport::Udp, DnsTransport::Tcp]));
         match dns::lookup(call.agent.addr(dns::DNS), question, over, rng.below(65_536) as u16, DNS_TIMEOUT).await {
             // A bit that flips in a datagram is no fault of the agent.
             Ok(response) if over == DnsTransport::Tcp || !corrupts() => drop(self.record(call, response.map(|it| records(&it, is_node)))),

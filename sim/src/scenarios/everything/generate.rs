@@ -87,6 +87,9 @@ fn add_clients(plan: &mut Plan, rng: &mut Prng) {
     }
     if rng.chance(300_000) {
         plan.generate_program(Job::Client, &pacing(2_000..8_000), |rng| RandomRequest(rng).archive());
+        // A second operator does the same at another agent, so that restores collide.
+        let rival = last_steps(plan).map(|step| Step { agent: server, ..step.clone() }).collect();
+        plan.add_program(Job::Client, rival);
     }
 }
 

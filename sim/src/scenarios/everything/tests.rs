@@ -14,13 +14,15 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// Variants that no well-formed request leads to.
+/// Variants that no well-formed request makes a server apply or evaluate.
 const UNREACHED: &[&str] = &[
     // Nobody proposes it.
     "Command::Nothing",
     // They stand for operations that the HTTP layer could not parse.
     "TxnOp::Refused",
     "TxnRead::Refused",
+    // Cached reads with a token send it, but a server evaluates only the query inside it.
+    "Query::ViewOf",
 ];
 
 fn short_name<T>() -> &'static str {
@@ -100,7 +102,7 @@ fn the_workload_reaches_every_variant_of_command_and_query() {
     let scenario = Scenario::named("everything").unwrap();
     // These plans have the rarer requests and faults, which saves time.
     let is_rich = |plan: &Plan| {
-        plan.protection.contains(&Protection::Acls) && ["$damaged", "wall-step"].iter().all(|it| plan.to_string().contains(it))
+        plan.protection.contains(&Protection::Acls) && ["snapshot $archive", "wall-step"].iter().all(|it| plan.to_string().contains(it))
     };
     for plan in (0..).map(|seed| scenario.plan(seed)).filter(is_rich).take(10) {
         reached_by(plan).iter().for_each(|name| _ = missing.remove(name));
