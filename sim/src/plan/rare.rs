@@ -42,11 +42,15 @@ pub const PLACES: &[(&str, &str)] = &[
 ];
 
 /// The runs that must together reach every path in `cargo sim -- rare`, which stops as soon as they have.
-pub const RUNS: (&[&str], Range<u64>) = (&["catalog", "changes", "locks", "chaos"], 0..200);
+pub const RUNS: (&[&str], Range<u64>) = (&["catalog", "changes", "locks", "chaos", "everything"], 0..250);
+
+/// With this point a follower may apply an entry before its leader. K3 and K6 date an entry by the first server that
+/// applies it, so only the scenario `everything`, whose laws go by the leader, enables it.
+pub const LATE_APPLY: &str = "late-apply";
 
 /// The buggify points of a seed: each is enabled in one run of four.
 pub fn generate(seed: u64) -> Vec<&'static str> {
-    BUGGIFY_POINTS.iter().map(|(name, _)| *name).filter(|name| Prng::new(seed, name, 0).chance(250_000)).collect()
+    BUGGIFY_POINTS.iter().map(|(name, _)| *name).filter(|name| *name != LATE_APPLY && Prng::new(seed, name, 0).chance(250_000)).collect()
 }
 
 /// The buggify point called `name`.

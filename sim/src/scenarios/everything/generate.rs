@@ -3,6 +3,7 @@
 use super::names::{RandomRequest, TOKENS, secret};
 use super::writes::HttpRequest;
 use crate::invariants::api::{BEAT, BEAT_TTL};
+use crate::plan::rare::LATE_APPLY;
 use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, Protection, ScenarioOverrides, ScheduledFault, Step};
 use crate::record::fault::Traffic;
 use crate::record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
@@ -40,6 +41,7 @@ enum RequestSubject {
 
 fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
     plan.protection.retain(|protection| *protection != Protection::Tls);
+    plan.rare.extend(Prng::new(plan.seed, LATE_APPLY, 0).chance(400_000).then_some(LATE_APPLY));
     plan.clients.truncate(3);
     let clients = plan.clients.clone();
     plan.scheduled_faults.retain(|it| it.fault.hosts(None).iter().all(|host| plan.servers.contains(host) || clients.contains(host)));
