@@ -255,8 +255,9 @@ impl Naive {
     fn marks(&self, concerns: impl Fn(&[u8]) -> bool) -> IndexMarks {
         let living = self.rows.iter().filter(|(key, _)| concerns(key)).map(|(_, row)| row.3);
         let dead = self.deaths.iter().filter(|death| concerns(&death.0)).map(|death| death.1);
-        let changed = living.chain(dead).max().unwrap_or(0).max(self.reaped);
-        IndexMarks { index: if changed == 0 { self.last } else { changed }, changed }
+        let own = living.chain(dead).max();
+        let changed = own.unwrap_or(0).max(self.reaped);
+        IndexMarks { index: if own.is_none() { self.last } else { changed }, changed }
     }
 }
 
