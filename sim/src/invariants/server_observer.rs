@@ -5,7 +5,7 @@ use super::snapshot_equality::acl_rows;
 use crate::checker::Nanos;
 use crate::record::observation::{Applied, Boot, Gauge, Granted, Installed, RoleChange, Tables, VoterChange};
 use crate::record::trace::digest;
-use crate::record::{HostId, Records};
+use crate::record::{HostId, Record, Records};
 use crate::world::runtime::Sim;
 use crate::world::{self, Archives, Topic};
 use muster::model::{Index, NodeId, codec};
@@ -83,9 +83,12 @@ impl ServerObserver {
 
     /// R16: a snapshot carries the last configuration that it covers.
     fn check_configuration(&self, known: Index, snapshot: Index) {
-        if let Some(covered) =
-            self.records.with(|r| r.voters.range(..=snapshot).next_back().map(|(index, _)| *index)).filter(|it| *it > known)
-        {
+        let last = |r: &mut Record| {
+            // The servers of several datacenters may share one record.
+            let id = r.identities.get(&(self.host, self.disk))?;
+            r.voters.range(..=snapshot).rfind(|(_, sets)| sets.iter().any(|set| set.contains(id))).map(|(index, _)| *index)
+        };
+        if let Some(covered) = self.records.with(last).filter(|it| *it > known) {
             let message =
                 format!("{} has a snapshot of index {snapshot}, but the configuration of {known} and not of {covered}", self.host);
             world::with(|w| w.fail("R16-configuration-kept", message));

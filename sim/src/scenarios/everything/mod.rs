@@ -77,15 +77,12 @@ async fn observe(plan: Arc<Plan>) -> Observed {
     cluster.inject_faults(&plan).await;
     let primary = Plan { clients: local, programs: Vec::new(), ..Plan::clone(&plan) };
     super::chaos::await_returns(&cluster, &primary).await;
-    let trials = HistoryRecorder::new();
-    // The clients could delete the keys of the trials.
-    let prove = async || {
-        for client in clients {
-            client.await.expect("users' hosts have no faults");
-        }
-        super::chaos::prove(&cluster.nodes, &primary, &trials).await
-    };
-    let recovery = settle(&cluster, &primary, prove).await;
+    let mut recovery = settle(&cluster, &primary, || async { Vec::new() }).await;
+    // The trials come last, because the clients could delete their keys.
+    for client in clients {
+        client.await.expect("users' hosts have no faults");
+    }
+    recovery.trials = super::chaos::prove(&cluster.nodes, &primary, &HistoryRecorder::new()).await;
     await_sync(&cluster, &primary, &log).await;
 
     let mut record = world::with(|w| w.seen.take());
