@@ -13,6 +13,8 @@ const PROMPT: Nanos = 250 * MILLISECOND;
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
     // Without a response, the agent may have lost power, which its client never learns.
     let waited = run.calls.iter().filter(|call| call.known.is_some() && (call.response.is_some() || run.is_calm_during(call)));
+    // The model takes this denial from the response, and so cannot date it.
+    let waited = waited.filter(|call| !(call.url.path.starts_with("coordinate/node/") && call.status() == Some(403)));
     let check = |call: &ApiCall| {
         // A missed change shows until the query returns, or until a fault wakes it by accident.
         let ends = run.faults.iter().map(|fault| fault.from.saturating_sub(1)).filter(|at| *at < call.time.end).chain([call.time.end]);

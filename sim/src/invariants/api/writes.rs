@@ -83,16 +83,26 @@ fn is_unknown(call: &ApiCall) -> bool {
 }
 
 fn violation(run: &ApiRun, call: &ApiCall, command: &Command, log: &mut [LoggedWrite<'_>]) -> Option<Violation> {
+    let is_open = matches!(command, Command::Acl(AclCommand::Bootstrap { .. }));
+    // A denied request must not claim the entry of an equal one. If it was applied, its entry stays unclaimed.
+    let may_be_its = |moment: &Moment| {
+        let call = ApiCall { time: call.time.start..moment.at.max(call.time.end), ..call.clone() };
+        let permissions = run.permissions_of(&call);
+        let is_allowed = |state: &Moment| permissions.iter().flatten().any(|may| allows(may, &state.model, command));
+        is_open || run.states(&call, call.datacenter()).any(is_allowed)
+    };
     let is_its = |entry: &&mut LoggedWrite<'_>| {
         let is_in_time = call.time.start <= entry.moment.at && (entry.moment.at <= call.time.end || is_unknown(call));
-        is_in_time && !entry.is_claimed && entry.command == *command && (is_unknown(call) || agrees(run, call, Some(entry.moment), None))
+        is_in_time
+            && !entry.is_claimed
+            && entry.command == *command
+            && if is_unknown(call) { may_be_its(entry.moment) } else { agrees(run, call, Some(entry.moment), None) }
     };
     let entry = log.iter_mut().find(is_its).map(|entry| {
         entry.is_claimed = true;
         entry.moment
     });
     let call = &ApiCall { time: call.time.start..entry.map_or(0, |moment| moment.at).max(call.time.end), ..call.clone() };
-    let is_open = matches!(command, Command::Acl(AclCommand::Bootstrap { .. }));
     let permissions = run.permissions(call, run.secret_of(call).filter(|_| !is_open), call.datacenter());
     let states =
         || run.states(call, call.datacenter()).map(|moment| (&moment.model, moment.entry.as_ref().map(|it| it.stamp).unwrap_or_default()));
