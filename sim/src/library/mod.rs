@@ -134,7 +134,7 @@ impl Simulation {
         self
     }
 
-    /// Adds a host that runs `program`, and runs it anew after each crash or power loss.
+    /// Adds a host that runs `program`, and restarts it after each crash or power loss.
     ///
     /// When the program returns `Ok`, the tasks that it has spawned continue. Other programs reach the host by its
     /// name, which consists of lower-case letters, digits, `-` and `_`.

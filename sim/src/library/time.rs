@@ -28,7 +28,7 @@ pub async fn timeout<F: IntoFuture>(duration: Duration, future: F) -> Result<F::
 pub struct Elapsed;
 
 /// This host's monotonic clock, from an arbitrary origin. It drifts, stops while the host is suspended, and starts
-/// anew after a power loss.
+/// again after a power loss.
 #[track_caller]
 pub fn now() -> Duration {
     context::me();

@@ -28,7 +28,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     finish,
 };
 
-/// The subjects of requests. Each seed weighs them anew, and leaves some out, so that others collide more often.
+/// The subjects of requests. Each seed draws their weights, so that a few dominate and collide more often.
 #[derive(Clone, Copy)]
 enum RequestSubject {
     Keys,
