@@ -295,3 +295,20 @@ fn a_save_that_fails_leaves_what_was_saved_before() {
     assert_eq!(fs::read(&file).expect("it is there"), before);
     assert!(!site.folder.join("backup.unverified").exists());
 }
+
+#[test]
+fn a_snapshot_is_restored_from_a_pipe_unless_it_is_cut_off() {
+    let site = Site::new("restore-pipe");
+    let server = site.agent(1, &["-server", "-bootstrap"]).started();
+    eventually("it takes writes", LONG, || server.put("k", "saved"), || server.said());
+    let archive = server.get("/v1/snapshot").expect("an archive").body;
+    assert!(server.put("k", "later"));
+    for (name, length, value) in [("-", archive.len() - 9, "later"), ("/dev/stdin", archive.len(), "saved")] {
+        let (reader, mut writer) = std::io::pipe().expect("a pipe");
+        std::io::Write::write_all(&mut writer, &archive[..length]).expect("it fits into the pipe");
+        drop(writer);
+        let restored =
+            super::muster().args(["snapshot", "restore", "-http-addr", &server.http, name]).stdin(reader).output().expect("it runs");
+        assert_eq!((restored.status.success(), server.value("k").as_deref()), (value == "saved", Some(value)), "{restored:?}");
+    }
+}

@@ -9,7 +9,7 @@ use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
 use crate::state::archive::{ArchiveError, ArchiveReader, Meta, TableSize, Tally};
 use crate::state::kv::Entry;
 use std::fs::File;
-use std::io::{BufReader, ErrorKind};
+use std::io::{BufReader, ErrorKind, Read};
 
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "snapshot restore",
         arguments: "FILE",
-        about: "Replaces the cluster state with a snapshot.",
+        about: "Replaces the cluster state with a snapshot; - is standard input.",
         example: "backup.snap",
         flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(restore::run),
@@ -46,7 +46,7 @@ fn open(file: &str) -> Result<File, String> {
 }
 
 /// Reads and verifies a whole archive in chunks, calling `each` for every key.
-fn check(file: &str, opened: &File, each: &mut dyn FnMut(&Entry)) -> Result<(Meta, Vec<TableSize>), String> {
+fn check(file: &str, opened: impl Read, each: &mut dyn FnMut(&Entry)) -> Result<(Meta, Vec<TableSize>), String> {
     let wrong = |e: &dyn std::fmt::Display| format!("{file}: {e}");
     let damaged = |e: ArchiveError| match e {
         ArchiveError::Compression(e) if e.kind() == ErrorKind::UnexpectedEof => {

@@ -5,18 +5,46 @@ use crate::cli::call::Invocation;
 use crate::cli::client::QueryParams;
 use crate::cli::report::{CommandResult, Report};
 use crate::cli::upload::FileBody;
-use std::io::{Seek, SeekFrom};
+use rustix::fs::{MemfdFlags, memfd_create};
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+
+/// The largest archive that a server accepts.
+const MAX_PIPED_BYTES: u64 = 16 << 30;
 
 /// Verifies a snapshot and uploads it. The servers verify it again.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let file = call.args.only_word("FILE")?;
     let client = call.client()?;
-    let mut opened = open(file)?;
-    check(file, &opened, &mut |_| ()).map_err(|e| format!("Error restoring snapshot: {e}"))?;
+    let mut opened = open(if file == "-" { "/dev/stdin" } else { file })?;
+    let refused = |e: String| format!("Error restoring snapshot: {e}");
+    if opened.metadata().is_ok_and(|found| found.is_file()) {
+        check(file, &opened, &mut |_| ()).map_err(refused)?;
+    } else {
+        // A pipe can be read only once. The copy stays in memory, since a backup that is piped is often kept off disks.
+        let copy = memfd_create("snapshot", MemfdFlags::CLOEXEC).map_err(|e| refused(format!("{file}: {e}")))?;
+        let mut pipe = CopyingReader { from: opened.take(MAX_PIPED_BYTES), copy: copy.into() };
+        check(file, &mut pipe, &mut |_| ()).map_err(refused)?;
+        opened = pipe.copy;
+    }
     // Upload the handle that was verified, even if the path has been replaced since.
     let body = opened.seek(SeekFrom::Start(0)).and_then(|_| FileBody::of_rest(opened));
     let body = body.map_err(|e| format!("Error reading snapshot: {file}: {e}"))?;
     let query = QueryParams::default().with_some("dc", call.args.value("datacenter"));
     client.upload("/v1/snapshot", query, body).map_err(|e| format!("Error restoring snapshot: {e}"))?;
     Ok(Report::line("Restored snapshot"))
+}
+
+/// Writes all that is read to `copy`.
+struct CopyingReader {
+    from: io::Take<File>,
+    copy: File,
+}
+
+impl Read for CopyingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.from.read(buffer)?;
+        self.copy.write_all(&buffer[..length])?;
+        Ok(length)
+    }
 }
