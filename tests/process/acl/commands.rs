@@ -60,7 +60,8 @@ fn an_archive_brings_tokens_back_and_a_reset_file_allows_one_more_bootstrap() {
     assert_eq!(statuses(), [200, 403]);
 
     let (refusal, file) = (server.run("", "acl bootstrap", &[]).1, site.folder.join("n1/acl-bootstrap-reset"));
-    std::fs::write(&file, refusal.split("reset index:").nth(1).expect(&refusal).replace(')', "")).unwrap();
+    // Twice, as after a second `echo N >> FILE`.
+    std::fs::write(&file, refusal.split("reset index:").nth(1).expect(&refusal).replace(')', "\n").repeat(2)).unwrap();
     let secret = column(&server.prints("", "acl bootstrap", &[]), "SecretID:");
     server.prints(&secret, "acl token list", &[]);
     assert!(!file.exists() && server.run("", "acl bootstrap", &[]).0 == 1);

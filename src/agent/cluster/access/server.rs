@@ -123,7 +123,9 @@ impl<R: Runtime> ClusterAcl<'_, R> {
             return None;
         }
         let index = read.map_err(|error| error.to_string()).and_then(|bytes| {
-            let number = decode_text(bytes).ok().and_then(|text| text.trim().parse().ok());
+            // Consul's manual appends with `>>`, so a second attempt leaves two numbers. The last is the newest.
+            let numbers = |text: String| text.split_whitespace().map(|word| word.parse().ok()).collect::<Option<Vec<Index>>>();
+            let number = decode_text(bytes).ok().and_then(numbers).and_then(|mut numbers| numbers.pop());
             number.ok_or_else(|| "it must hold the reset index and nothing else".to_owned())
         });
         index.inspect_err(|error| tracing::error!(file = RESET_FILE, error, "the ACL bootstrap is not reset")).ok()
