@@ -44,7 +44,9 @@ impl Names<'_> {
 
     fn of_prometheus(&self, name: &str) -> String {
         let legal = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' };
-        format!("{}_{name}", self.prefix).chars().map(legal).collect()
+        // Prometheus refuses the whole scrape if a name begins with a digit.
+        let lead = if self.prefix.starts_with(|c: char| c.is_ascii_digit()) { "_" } else { "" };
+        format!("{lead}{}_{name}", self.prefix).chars().map(legal).collect()
     }
 }
 
@@ -284,6 +286,8 @@ mod tests {
         assert!(json.contains(r#""m-1.box.raft.peers""#) && json.contains(r#""m-1.api.http""#), "{json}");
         let text = to_prometheus(&names, &metrics());
         assert!(text.contains("\nm_1_raft_peers 3\n") && !text.contains("box"), "{text}");
+        let text = to_prometheus(&Names { prefix: "1st", hostname: None }, &metrics());
+        assert!(text.contains("\n_1st_raft_peers 3\n") && !text.contains("\n1st") && !text.contains(" 1st"), "{text}");
     }
 
     #[test]
