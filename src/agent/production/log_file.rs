@@ -8,7 +8,7 @@ use crate::model::Timestamp;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -25,8 +25,9 @@ pub(super) struct RotatingFile {
 
 struct OpenLogFile {
     file: File,
+    path: PathBuf,
+    inode: u64,
     made: Timestamp,
-    bytes: u64,
 }
 
 impl RotatingFile {
@@ -50,16 +51,15 @@ impl RotatingFile {
     pub fn write(&mut self, line: &[u8], now: Timestamp) -> io::Result<()> {
         let is_over = |open: &OpenLogFile| {
             let age = Duration::from_nanos(now.as_unix_nanos().saturating_sub(open.made.as_unix_nanos()));
-            age >= self.settings.rotate_after || self.settings.rotate_bytes.is_some_and(|most| open.bytes >= most)
+            // logrotate may have renamed, removed or truncated the file.
+            let Some(found) = fs::metadata(&open.path).ok().filter(|found| found.ino() == open.inode) else { return true };
+            age >= self.settings.rotate_after || self.settings.rotate_bytes.is_some_and(|most| found.len() >= most)
         };
         let open = match self.current.take().filter(|open| !is_over(open)) {
             Some(open) => open,
             None => self.open_next(now)?,
         };
-        let open = self.current.insert(open);
-        open.file.write_all(line)?;
-        open.bytes += line.len() as u64;
-        Ok(())
+        self.current.insert(open).file.write_all(line)
     }
 
     fn open_next(&self, now: Timestamp) -> io::Result<OpenLogFile> {
@@ -74,7 +74,7 @@ impl RotatingFile {
         for time in earlier.iter().rev().skip(self.settings.kept_files.unwrap_or(usize::MAX)) {
             let _ = fs::remove_file(self.dir.join(self.name_at(*time)));
         }
-        Ok(OpenLogFile { file, made: now, bytes: 0 })
+        Ok(OpenLogFile { inode: file.metadata()?.ino(), file, path: self.dir.join(name), made: now })
     }
 
     fn name_at(&self, time: u64) -> String {
@@ -143,6 +143,17 @@ mod tests {
         let dir = dir("rotation");
         log(&dir, None, &[(100, "aaa"), (101, "bbb"), (102, "c"), (161, "d"), (162, "e")]);
         assert_eq!(contents(&dir), ["aaabbb", "cd", "e", "e"]);
+    }
+
+    #[test]
+    fn a_file_that_is_moved_away_is_followed_by_a_new_one() {
+        let dir = dir("moved");
+        let settings = LogFileSettings { path: dir.join("m.log"), rotate_bytes: None, rotate_after: Duration::MAX, kept_files: None };
+        let mut file = RotatingFile::new(settings);
+        file.write(b"before", Timestamp::from_unix_nanos(1)).unwrap();
+        fs::rename(fs::canonicalize(dir.join("m.log")).unwrap(), dir.join("a.1")).unwrap();
+        file.write(b"after", Timestamp::from_unix_nanos(2)).unwrap();
+        assert_eq!(contents(&dir), ["before", "after", "after"]);
     }
 
     #[test]
