@@ -2,6 +2,7 @@
 //! fuzzer's binaries and `tests/malformed.rs` call the same functions.
 
 pub mod acl_rules;
+pub mod auto_join;
 pub mod catalog_body;
 pub mod definition;
 pub mod dns_message;

@@ -1,5 +1,6 @@
 //! The agent as a process: tokio, signals, exit codes.
 
+mod auto_reload;
 mod log_file;
 mod log_outputs;
 mod statsd;
@@ -16,6 +17,7 @@ use crate::agent::support::start_error::StartError;
 use crate::config::Config;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, shell};
+use auto_reload::{FileStamps, reload_on_change};
 use log_outputs::LogOutputs;
 use std::io::Write;
 use std::path::PathBuf;
@@ -36,6 +38,7 @@ pub fn run_production(
     reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
     started: impl FnOnce(&Agent<Tokio>),
 ) -> ExitCode {
+    let (loaded, is_json) = (config.auto_reload.as_ref().map(|paths| FileStamps::of(paths, &config.tls)), config.log_json);
     let log = logging::install(&config, LogOutputs::of(&config));
     let temp_file = DevDirectory::for_dev(&config);
     let mut config = config;
@@ -45,7 +48,7 @@ pub fn run_production(
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let systemd = SystemdSocket::named(std::env::var("NOTIFY_SOCKET").ok().as_deref());
     let hooks = AgentHooks {
-        on_fatal: Arc::new(disk_failed),
+        on_fatal: Arc::new(move |why| disk_failed(why, is_json)),
         host: Arc::new(move || host_stats(&data_dir)),
         process: resource_usage,
         reread: Arc::new(reread),
@@ -56,10 +59,13 @@ pub fn run_production(
         log,
         observer: None,
     };
-    match Tokio::block_on(live(config, hooks, started)) {
+    match Tokio::block_on(live(config, hooks, loaded, started)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            say(&format!("==> {e}\n"));
+            match is_json {
+                true => tracing::error!("{e}"),
+                false => say(&format!("==> {e}\n")),
+            }
             ExitCode::FAILURE
         }
     }
@@ -86,15 +92,22 @@ async fn reload_on_signal(agent: &Agent<Tokio>, hang_up: &mut Signal) {
 }
 
 /// Exits, because the Raft log's contents are unknown after a failed write or fsync.
-fn disk_failed(why: &str) {
+fn disk_failed(why: &str, is_json: bool) {
     tracing::error!(%why, "the disk failed under the log; ending so that nothing is acknowledged that is not durable");
-    say(&format!(
-        "==> the disk failed under the log: {why}\n    Check the disk and its file system, then start the agent again: it recovers what is durable.\n"
-    ));
+    if !is_json {
+        say(&format!(
+            "==> the disk failed under the log: {why}\n    Check the disk and its file system, then start the agent again: it recovers what is durable.\n"
+        ));
+    }
     std::process::exit(DISK_FAILED);
 }
 
-async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tokio>)) -> Result<(), StartError> {
+async fn live(
+    config: Config,
+    hooks: AgentHooks,
+    loaded: Option<FileStamps>,
+    started: impl FnOnce(&Agent<Tokio>),
+) -> Result<(), StartError> {
     let Signals { mut terminate, mut interrupt, mut hang_up } = Signals::catch().map_err(StartError::Signals)?;
     let (leave_on_terminate, leave_on_interrupt) = (config.leave_on_terminate, !config.skip_leave_on_interrupt);
     // The pid file may be inside a data directory that does not exist yet. Startup reports a failure to create it.
@@ -130,6 +143,7 @@ async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tok
         _ = terminate.recv() => farewell_of(leave_on_terminate, "SIGTERM"),
         _ = interrupt.recv() => farewell_of(leave_on_interrupt, "SIGINT"),
         () = reload_on_signal(&agent, &mut hang_up) => return agent.failure(),
+        () = reload_on_change(&agent, loaded) => return agent.failure(),
     };
     let stopped = tokio::select! {
         biased;
@@ -161,6 +175,15 @@ struct Signals {
 impl Signals {
     fn catch() -> std::io::Result<Signals> {
         let caught = |kind| signal(kind);
+        // Consul survives these, and logrotate scripts send them. Unlike SIG_IGN, a handler is not inherited.
+        for (kind, name) in [(SignalKind::user_defined1(), "SIGUSR1"), (SignalKind::user_defined2(), "SIGUSR2")] {
+            let mut unused = caught(kind)?;
+            drop(Tokio::spawn(async move {
+                while unused.recv().await.is_some() {
+                    tracing::info!(signal = name, "ignoring a signal; SIGHUP reloads");
+                }
+            }));
+        }
         Ok(Signals {
             terminate: caught(SignalKind::terminate())?,
             interrupt: caught(SignalKind::interrupt())?,

@@ -2,7 +2,7 @@
 //!
 //! Parsed here because the common argument crates read `-data-dir` as seven one-letter flags.
 
-use crate::config::nearest;
+use crate::config::nearest_by_words;
 use crate::model::duration;
 use std::time::Duration;
 
@@ -174,7 +174,8 @@ fn find(name: &str, specs: &[FlagSpec]) -> Result<FlagSpec, ArgsError> {
     if name == "h" || name == "help" {
         return Err(ArgsError::HelpAsked);
     }
-    let hint = nearest(name, specs.iter().map(|spec| spec.name)).map(|known| format!("; did you mean -{known}?")).unwrap_or_default();
+    let hint =
+        nearest_by_words(name, specs.iter().map(|spec| spec.name)).map(|known| format!("; did you mean -{known}?")).unwrap_or_default();
     Err(ArgsError::Wrong(format!("flag provided but not defined: -{name}{hint}")))
 }
 

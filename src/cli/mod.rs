@@ -134,13 +134,18 @@ fn print(report: &Report) -> ExitCode {
 #[cfg_attr(feature = "simulation", inline)]
 fn serve(config: Config, args: &Args) -> ExitCode {
     let product = ThisProcess.program().product();
-    say(&format!("==> Starting {product} agent...\n"));
+    if !config.log_json {
+        say(&format!("==> Starting {product} agent...\n"));
+    }
     agent::raise_open_files();
     let again = args.clone();
     run_production(
         config,
         move || agent::configuration(&again),
-        |agent| say(&agent::banner(agent.config(), agent.node_id()).replacen("Muster", product, 1)),
+        |agent| match agent.config().log_json {
+            true => tracing::info!(version = crate::VERSION, "{product} agent running!"),
+            false => say(&agent::banner(agent.config(), agent.node_id()).replacen("Muster", product, 1)),
+        },
     )
 }
 

@@ -5,7 +5,7 @@ use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
 use super::report::{CommandResult, Report};
 use crate::agent::{StartError, advice, check_start, read_certificates};
-use crate::config::{Config, DefaultsProfile, SourceFormat, Sources};
+use crate::config::{Config, DefaultsProfile, SourceFormat, Sources, consul_differences};
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use crate::tls::TlsSetup;
@@ -23,13 +23,33 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     if call.args.words.is_empty() {
         return Err("Must specify at least one config file or directory; - is standard input".to_owned());
     }
-    let failed = |error: String| format!("Config validation failed: {error}");
     let format = call.args.value("config-format").map(SourceFormat::parse).transpose().map_err(|e| failed(e.to_string()))?;
     let mut sources = Sources { profile: DefaultsProfile::Files, ..Sources::default() };
     for path in &call.args.words {
         read_argument(path, format, &mut sources).map_err(failed)?;
     }
-    let mut config = check(&sources).map_err(failed)?;
+    let report = if call.args.is_on("quiet") { String::new() } else { closing_report(&sources) };
+    match warnings(&sources) {
+        Ok(err) if call.args.is_on("quiet") => Ok(Report { err, ..Report::default() }),
+        Ok(err) => Ok(Report { err, ..Report::line(format!("Configuration is valid!{report}")) }),
+        Err(refusal) => Err(refusal + &report),
+    }
+}
+
+fn failed(error: String) -> String {
+    format!("Config validation failed: {error}")
+}
+
+/// The differences from Consul, after an empty line; nothing if there are none.
+fn closing_report(sources: &Sources) -> String {
+    let differences: String =
+        (1..).zip(consul_differences(sources)).map(|(number, difference)| format!("\n\n{number}. {difference}")).collect();
+    if differences.is_empty() { differences } else { format!("\n\nDifferences from Consul, worst first:{differences}") }
+}
+
+/// Runs all checks of a start, and returns the warnings.
+fn warnings(sources: &Sources) -> Result<String, String> {
+    let mut config = check(sources).map_err(failed)?;
     match check_start::<Tokio>(&config) {
         Ok(()) => {}
         // A partial configuration may be completed by other files.
@@ -43,9 +63,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     loaded.validate().map_err(|error| failed(error.to_string()))?;
     config.warnings.extend(loaded.outside_dates::<Tokio>().into_iter().chain(loaded.warnings));
     let advice = advice(&config.services, &config.checks);
-    let err: String = config.warnings.iter().chain(&advice).chain(&missing).map(|warning| format!("{warning}\n")).collect();
-    let out = if call.args.is_on("quiet") { "" } else { "Configuration is valid!\n" };
-    Ok(Report { err, ..Report::text(out) })
+    Ok(config.warnings.iter().chain(&advice).chain(&missing).map(|warning| format!("{warning}\n")).collect())
 }
 
 /// What would prevent a start on this host. Not an error, since the configuration may be meant for another host.

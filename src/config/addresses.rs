@@ -38,9 +38,25 @@ pub(super) fn read(reader: &mut SettingsReader<'_>, role: AgentRole) -> Addresse
     Addresses { listen, advertise, advertise_wan }
 }
 
+/// `tagged_addresses`, without the tags that follow the advertised addresses.
+pub(super) fn tagged(reader: &mut SettingsReader<'_>, lan: IpAddr, wan: IpAddr) -> BTreeMap<String, String> {
+    let mut tagged = reader.settings.map("tagged_addresses");
+    for (way, ip, key) in [("lan", lan, "advertise_addr"), ("wan", wan, "advertise_addr_wan")] {
+        for tag in [way.to_owned(), format!("{way}_ipv{}", if ip.is_ipv4() { 4 } else { 6 })] {
+            if tagged.remove(&tag).is_some_and(|given| given.parse() != Ok(ip)) {
+                reader.warnings.push(format!("tagged_addresses.{tag} has no effect, as in Consul: set {key}"));
+            }
+        }
+    }
+    tagged
+}
+
 fn bind(reader: &mut SettingsReader<'_>) -> IpAddr {
     let Some(text) = reader.settings.text("bind_addr") else { return ANY };
     match template::expand(reader.host, "bind_addr", text) {
+        Ok(found) if found.trim().is_empty() && text.contains("{{") => {
+            reader.broken(format!("bind_addr cannot be empty: {text} finds no address on this host"));
+        }
         Ok(text) if text.trim().is_empty() => reader.broken("bind_addr cannot be empty"),
         Ok(text) => match text.trim().trim_start_matches('[').trim_end_matches(']').parse() {
             Ok(ip) => return ip,

@@ -7,7 +7,7 @@ use super::error::{ConfigError, Problem};
 use super::host::Host;
 use super::load::DefaultsProfile;
 use super::reader::SettingsReader;
-use super::registration::{self, Definitions};
+use super::registration;
 use super::settings::Settings;
 use super::{Config, DefaultPolicy, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry, tls, tuning};
 use crate::model::{Datacenter, MemberTags, NodeId, NodeName};
@@ -29,14 +29,12 @@ pub(super) fn config(settings: &Settings, host: &Host, profile: DefaultsProfile)
 
 fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Config> {
     let role = if reader.switch("server", false) { AgentRole::Server } else { AgentRole::Client };
-    let (datacenter, node_name) = (datacenter(reader), node_name(reader));
-    let (node_id, data_dir) = (node_id(reader), data_dir(reader, profile));
+    let (datacenter, node_name, node_id, data_dir) = (datacenter(reader), node_name(reader), node_id(reader), data_dir(reader, profile));
     let bootstrap_expect = cluster::bootstrap_expect(reader, role, profile);
     let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
     let tls = tls(reader, role == AgentRole::Server, datacenter.as_ref(), &mut listen);
     let federation = super::federation::federation(reader, datacenter.as_ref());
-    let (default_query_time, max_query_time) = query_times(reader);
-    let Definitions { services, checks, places } = registration::definitions(reader);
+    let ((default_query_time, max_query_time), defined) = (query_times(reader), registration::definitions(reader));
     Some(Config {
         node_name: node_name?,
         node_id,
@@ -54,6 +52,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         federation,
         advertise_addr: advertise,
         advertise_addr_wan: advertise_wan,
+        tagged_addresses: addresses::tagged(reader, advertise, advertise_wan),
         retry_join: cluster::join_addresses(reader, "retry_join"),
         retry_interval: reader.span("retry_interval", Duration::from_secs(30), Duration::from_millis(10)),
         retry_max: reader.count("retry_max", 0, 0),
@@ -80,11 +79,11 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         log_level: log_level(reader),
         log_json: reader.switch("log_json", false),
         log_outputs: super::log::outputs(reader),
-        services,
+        services: defined.services,
         proxies: super::proxy::proxies(reader),
         watches: reader.settings.watches("watches").to_vec(),
-        checks,
-        places,
+        checks: defined.checks,
+        places: defined.places,
         check_tuning: registration::checks(reader),
         docker: docker::docker(reader),
         disable_coordinates: reader.switch("disable_coordinates", false),
@@ -92,6 +91,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         enable_debug: reader.switch("enable_debug", false),
         telemetry: telemetry::telemetry(reader),
         pid_file: reader.settings.text("pid_file").filter(|path| !path.is_empty()).map(PathBuf::from),
+        auto_reload: reader.switch("auto_reload_config", false).then(Vec::new),
         given: MergedSettings(reader.settings.clone()),
         ignored_keys: Vec::new(),
         warnings: Vec::new(),

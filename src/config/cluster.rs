@@ -5,8 +5,7 @@ use super::addresses::AgentRole;
 use super::error::Problem;
 use super::load::DefaultsProfile;
 use super::reader::SettingsReader;
-use super::template;
-use std::net::{IpAddr, SocketAddr};
+use super::{JoinEntry, template};
 
 const BOOTSTRAPS_ALONE: &str = "bootstrap = true: this server forms a cluster of its own; do not use it on more than one server";
 const EXPECTS_ONE: &str =
@@ -65,46 +64,35 @@ fn warn_of_size(reader: &mut SettingsReader<'_>, expect: i64, alone: bool) {
     reader.warnings.push(warning.to_owned());
 }
 
-/// The `host` and `host:port` entries of a list of agents to join, with templates expanded.
+/// The entries of a list of agents to join, with templates expanded.
 pub(super) fn join_addresses(reader: &mut SettingsReader<'_>, key: &'static str) -> Vec<String> {
-    let mut addresses = Vec::new();
-    for entry in reader.settings.texts(key) {
+    let mut entries = Vec::new();
+    for (number, entry) in (1..).zip(reader.settings.texts(key)) {
         let entry = entry.trim();
-        if entry.contains("provider=") {
-            reader.problems.push(Problem::value(
-                key,
-                format!("{entry:?}"),
-                "asks a cloud provider for addresses, which this version cannot: list hosts, or a DNS name that has them all",
-            ));
+        if entry.contains('=') {
+            match lookup_entry(reader, key, entry) {
+                Ok(entry) => entries.push(entry),
+                // The entry is named by its number, because it may hold credentials.
+                Err(rule) => reader.broken(format!("{key} entry {number} {rule}")),
+            }
             continue;
         }
-        let expanded = template::expand(reader.host, key, entry);
-        let expanded = reader.or(expanded, String::new());
-        for address in expanded.split_whitespace() {
-            match check_host_and_port(address) {
-                Ok(()) => addresses.push(address.to_owned()),
+        for address in reader.expanded(key, entry).split_whitespace() {
+            match JoinEntry::parse(address) {
+                Ok(_) => entries.push(address.to_owned()),
                 Err(rule) => reader.problems.push(Problem::value(key, format!("{address:?}"), rule)),
             }
         }
     }
-    addresses
+    entries
 }
 
-/// `host`, `host:port`, `::1`, `[::1]` or `[::1]:port`.
-fn check_host_and_port(text: &str) -> Result<(), &'static str> {
-    let rule = "must be a host or host:port";
-    if text.parse::<IpAddr>().is_ok() || text.parse::<SocketAddr>().is_ok() {
-        return Ok(());
+/// A `provider=` or `exec=` entry. A command is not expanded, since `{{` may belong to the program that it runs.
+fn lookup_entry(reader: &mut SettingsReader<'_>, key: &str, entry: &str) -> Result<String, String> {
+    let rule_of = |problem| if let Problem::Value { rule, .. } = problem { rule } else { problem.to_string() };
+    let entry = if entry.starts_with("exec=") { entry.to_owned() } else { template::expand(reader.host, key, entry).map_err(rule_of)? };
+    if let JoinEntry::Cloud(query) = JoinEntry::parse(&entry)? {
+        reader.warnings.extend(query.fallbacks().iter().map(|fallback| format!("{key} provider={}: {fallback}", query.provider.name())));
     }
-    if let Some(inner) = text.strip_prefix('[') {
-        let ip = inner.strip_suffix(']').and_then(|ip| ip.parse::<IpAddr>().ok());
-        return ip.map(|_| ()).ok_or(rule);
-    }
-    let (host, port) = text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port)));
-    let in_host = |c: char| c.is_alphanumeric() || c == '-' || c == '.' || c == '_';
-    match port.map(str::parse::<u16>) {
-        None | Some(Ok(1..)) if !host.is_empty() && host.chars().all(in_host) => Ok(()),
-        Some(Ok(0) | Err(_)) => Err("must have a port from 1 to 65535, or none"),
-        None | Some(Ok(_)) => Err(rule),
-    }
+    Ok(entry)
 }

@@ -51,6 +51,7 @@ impl Problem {
     /// A value that breaks a rule. It is not shown if it may be a secret.
     pub(super) fn value(key: &str, value: impl fmt::Display, rule: impl Into<String>) -> Problem {
         let is_secret = ["encrypt", "acl"].contains(&key) || key.starts_with("acl.tokens") || key.ends_with("token");
+        let is_secret = is_secret || (key.contains("_join") && value.to_string().contains("exec="));
         let value = if is_secret { Secret::HIDDEN.to_owned() } else { without_credentials(&value.to_string()) };
         Problem::Value { key: key.to_owned(), value, rule: rule.into() }
     }

@@ -41,11 +41,13 @@ pub(super) fn federation(reader: &mut SettingsReader<'_>, own: Option<&Datacente
     }
 }
 
-/// Release 0.1.0 accepted any value for these keys, so an invalid one is only a warning.
+/// Release 0.1.0 accepted any value for these keys, so an invalid host is only a warning.
 fn addresses(reader: &mut SettingsReader<'_>, key: &'static str) -> Vec<String> {
     let before = reader.problems.len();
     let found = join_addresses(reader, key);
-    reader.warnings.extend(reader.problems.drain(before..).map(|problem| problem.to_string()));
+    reader.warnings.extend(
+        reader.problems.extract_if(before.., |problem| matches!(problem, Problem::Value { .. })).map(|problem| problem.to_string()),
+    );
     found
 }
 

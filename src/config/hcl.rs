@@ -12,18 +12,36 @@ const DEPTH: usize = 32;
 
 /// Parses a file. The error says line, column and what is wrong.
 pub(super) fn parse(text: &str) -> Result<Object, String> {
-    let mut parser = HclParser { lexer: Lexer::new(text), token: Token::End, place: String::new(), depth: 0 };
+    parse_with(text, None).map(|(object, _)| object)
+}
+
+fn parse_with(text: &str, typos: Option<Vec<String>>) -> Result<(Object, Vec<String>), String> {
+    let mut parser = HclParser { lexer: Lexer::new(text), token: Token::End, place: String::new(), depth: 0, typos };
     parser.advance()?;
-    let object = parser.items()?;
-    match &parser.token {
+    let parsed = parser.items().and_then(|object| match parser.token.clone() {
         Token::End => Ok(object),
-        other => parser.expected("a key", &other.clone()),
+        other => parser.expected("a key", &other),
+    });
+    match (parsed, parser.typos.unwrap_or_default()) {
+        // The brace was not meant for the list after all, and is the first mistake.
+        (Err(_), typos) if !typos.is_empty() => parse_with(text, None),
+        (parsed, typos) => parsed.map(|object| (object, typos)),
     }
+}
+
+fn is_json(text: &str) -> bool {
+    text.trim_start_matches('\u{feff}').trim_start().starts_with('{')
 }
 
 /// Parses HCL, which takes JSON, too.
 pub(crate) fn parse_hcl_or_json(text: &str) -> Result<Object, String> {
-    if text.trim_start_matches('\u{feff}').trim_start().starts_with('{') { parse_json(text) } else { parse(text) }
+    if is_json(text) { parse_json(text) } else { parse(text) }
+}
+
+/// Like [`parse_hcl_or_json`], but takes a list that is closed with `}` and returns a warning, since Consul starts with
+/// such a file. That is unambiguous, because all other braces must still balance.
+pub(super) fn parse_leniently(text: &str) -> Result<(Object, Vec<String>), String> {
+    if is_json(text) { Ok((parse_json(text)?, Vec::new())) } else { parse_with(text, Some(Vec::new())) }
 }
 
 /// Line and column of the last of `words`, for an error about a text that parses. The words are a path in its tree,
@@ -48,6 +66,8 @@ struct HclParser<'a> {
     token: Token,
     place: String,
     depth: usize,
+    /// Warnings about lists that are closed with `}`; `None` if that is an error.
+    typos: Option<Vec<String>>,
 }
 
 impl HclParser<'_> {
@@ -151,6 +171,10 @@ impl HclParser<'_> {
         self.advance()?;
         let mut items = Vec::new();
         loop {
+            if let (Token::Mark('}'), Some(typos)) = (&self.token, &mut self.typos) {
+                typos.push(format!("{}: a list is closed with }} instead of ]. It is read as a list, while Consul drops it", self.place));
+                self.token = Token::Mark(']');
+            }
             if self.token == Token::Mark(']') {
                 return self.scalar(ConfigTree::List(items));
             }
@@ -158,6 +182,7 @@ impl HclParser<'_> {
             match &self.token {
                 Token::Mark(',') => drop(self.advance()?),
                 Token::Mark(']') => {}
+                Token::Mark('}') if self.typos.is_some() => {}
                 other => return self.expected(", or ]", &other.clone()),
             }
         }
@@ -249,6 +274,15 @@ mod tests {
         ] {
             assert_eq!(parse(text), Err(error.to_owned()), "{text}");
         }
+    }
+
+    #[test]
+    fn a_list_that_is_closed_with_a_brace_is_taken_only_if_the_other_braces_balance() {
+        let (object, typos) = super::parse_leniently("a { b = [\"x\"} }\nc = 1").unwrap();
+        assert_eq!(Ok(object), parse("a { b = [\"x\"] } c = 1"));
+        assert!(typos.len() == 1 && typos[0].starts_with("line 1, column 13: a list is closed with }"), "{typos:?}");
+        assert_eq!(super::parse_leniently("a { b = [1 }\nc = 1"), Err("line 1, column 12: expected , or ], found '}'".to_owned()));
+        assert!(parse("a { b = [1} }").is_err(), "ACL rules stay strict");
     }
 
     #[test]

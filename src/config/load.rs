@@ -4,9 +4,10 @@ use super::error::{ConfigError, Problem};
 use super::flags::{self, Flag};
 use super::host::Host;
 use super::settings::Settings;
-use super::tree::ConfigTree;
+use super::tree::{ConfigTree, Object};
 use super::{Config, hcl};
 use crate::model::ServiceDefinition;
+use std::path::PathBuf;
 
 /// The format of a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,17 +58,23 @@ impl ConfigSource {
     /// # Errors
     /// All problems in the file.
     pub fn services(&self) -> Result<Vec<ServiceDefinition>, ConfigError> {
-        let settings = self.settings()?;
+        let settings = self.settings(&mut Vec::new())?;
         Ok(["service", "services"].into_iter().flat_map(|path| settings.services(path)).map(|placed| placed.definition.clone()).collect())
     }
 
-    fn settings(&self) -> Result<Settings, ConfigError> {
-        let tree = match self.format {
-            SourceFormat::Json => ConfigTree::from_json(&self.text),
-            SourceFormat::Hcl => hcl::parse_hcl_or_json(&self.text),
-        };
+    /// The parsed text, and warnings about its syntax.
+    pub(super) fn tree(&self) -> Result<(Object, Vec<String>), String> {
+        match self.format {
+            SourceFormat::Json => Ok((ConfigTree::from_json(&self.text)?, Vec::new())),
+            SourceFormat::Hcl => hcl::parse_leniently(&self.text),
+        }
+    }
+
+    fn settings(&self, warnings: &mut Vec<String>) -> Result<Settings, ConfigError> {
         let refused = |error| ConfigError { source: Some(self.name.clone()), problems: vec![Problem::Syntax(error)] };
-        Settings::read(&self.name, &tree.map_err(refused)?)
+        let (tree, typos) = self.tree().map_err(refused)?;
+        warnings.extend(typos.iter().map(|typo| format!("{}: {typo}", self.name)));
+        Settings::read(&self.name, &tree)
     }
 }
 
@@ -97,6 +104,8 @@ pub struct Sources {
     pub fragments: Vec<String>,
     /// One message per directory about the entries that were skipped, and why.
     pub skipped: Vec<String>,
+    /// The files and directories that were named, which `auto_reload_config` watches.
+    pub paths: Vec<PathBuf>,
 }
 
 /// What `-dev` changes.
@@ -114,20 +123,21 @@ const DEV: &str = r#"
 /// # Errors
 /// All problems of the first source that fails to parse, or else all rules that the merged configuration breaks.
 pub fn load(sources: &Sources, host: &Host) -> Result<Config, ConfigError> {
-    let mut settings = Settings::default();
+    let (mut settings, mut warnings) = (Settings::default(), sources.skipped.clone());
     if sources.profile == DefaultsProfile::Dev {
-        settings.merge(ConfigSource { name: "-dev".to_owned(), format: SourceFormat::Hcl, text: DEV.to_owned() }.settings()?);
+        settings.merge(ConfigSource { name: "-dev".to_owned(), format: SourceFormat::Hcl, text: DEV.to_owned() }.settings(&mut warnings)?);
     }
     settings.merge(flagged(sources, Flag::is_list)?);
     for file in &sources.files {
-        settings.merge(file.settings()?);
+        settings.merge(file.settings(&mut warnings)?);
     }
     settings.merge(flagged(sources, |flag| !flag.is_list())?);
     for text in &sources.fragments {
-        settings.merge(ConfigSource { name: "-hcl".to_owned(), format: SourceFormat::Hcl, text: text.clone() }.settings()?);
+        settings.merge(ConfigSource { name: "-hcl".to_owned(), format: SourceFormat::Hcl, text: text.clone() }.settings(&mut warnings)?);
     }
     let config = super::assemble::config(&settings, host, sources.profile)?;
-    Ok(Config { warnings: [sources.skipped.clone(), config.warnings].concat(), ..config })
+    let auto_reload = config.auto_reload.as_ref().map(|_| sources.paths.clone());
+    Ok(Config { warnings: [warnings, config.warnings].concat(), auto_reload, ..config })
 }
 
 fn flagged(sources: &Sources, chosen: fn(&Flag) -> bool) -> Result<Settings, ConfigError> {

@@ -7,6 +7,7 @@ mod assemble;
 mod changed_keys;
 mod cluster;
 pub mod definition;
+mod differences;
 mod dns;
 mod docker;
 mod error;
@@ -16,6 +17,7 @@ mod gossip;
 mod hcl;
 mod hcl_lexer;
 mod host;
+mod join;
 mod keys;
 mod load;
 mod log;
@@ -41,6 +43,7 @@ mod tls_tests;
 
 pub use acl::{AclSettings, AgentTokenKind, DefaultPolicy, DownPolicy};
 pub use changed_keys::{ChangedKeys, MergedSettings};
+pub use differences::{ConsulDifference, DifferenceImpact, consul_differences};
 pub use docker::{ContainerRules, DeregisterMode, DockerTuning};
 pub use error::{ConfigError, Problem};
 pub use federation::FederationSettings;
@@ -48,10 +51,12 @@ pub use flags::Flag;
 pub use gossip::{GossipEncryption, GossipTuning};
 pub(crate) use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
+pub use join::{CloudProvider, CloudQuery, JoinEntry};
 pub use keys::key_reference;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use log::{LogFileSettings, LogOutputSettings, SyslogSettings};
 pub use nearest::nearest;
+pub(crate) use nearest::nearest_by_words;
 pub use network::Network;
 pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
 pub use registration::{CheckTuning, ScriptChecks, runs_programs};
@@ -99,7 +104,9 @@ pub struct Config {
     pub advertise_addr: IpAddr,
     /// `advertise_addr_wan`: the address advertised to other datacenters.
     pub advertise_addr_wan: IpAddr,
-    /// `retry_join`: `host` or `host:port`, retried until a join succeeds.
+    /// `tagged_addresses`: further addresses of the node in the catalog.
+    pub tagged_addresses: BTreeMap<String, String>,
+    /// `retry_join`: the texts of valid [`JoinEntry`] values, retried until a join succeeds. They may hold credentials.
     pub retry_join: Vec<String>,
     /// `retry_interval`.
     pub retry_interval: Duration,
@@ -181,6 +188,8 @@ pub struct Config {
     pub telemetry: TelemetryTuning,
     /// `pid_file`.
     pub pid_file: Option<PathBuf>,
+    /// With `auto_reload_config`, the configuration files and directories to watch, beside the certificates.
+    pub auto_reload: Option<Vec<PathBuf>>,
     /// The merged raw settings, for comparison on reload.
     pub given: MergedSettings,
     /// Keys that are set but have no effect. Logged at startup.

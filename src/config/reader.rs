@@ -96,7 +96,17 @@ impl SettingsReader<'_> {
         default
     }
 
-    /// The addresses under a key, with templates expanded; `None` if it is not set.
+    /// `text` with its templates expanded. Warns if they leave nothing.
+    pub(super) fn expanded(&mut self, path: &str, text: &str) -> String {
+        let expanded = template::expand(self.host, path, text);
+        if expanded.as_ref().is_ok_and(|expanded| expanded.trim().is_empty()) && !text.trim().is_empty() {
+            let effect = if path == "client_addr" { "no address is taken from it for HTTP and DNS" } else { "it is left out" };
+            self.warnings.push(format!("{path} {} finds no address on this host: {effect}", text.trim()));
+        }
+        self.or(expanded, String::new())
+    }
+
+    /// The addresses under a key, with templates expanded; `None` if it is not set, or its templates find nothing.
     pub(super) fn addresses(&mut self, path: &str) -> Option<Vec<IpAddr>> {
         let (addresses, sockets) = self.addresses_and_sockets(path)?;
         for socket in sockets {
@@ -109,8 +119,11 @@ impl SettingsReader<'_> {
     /// Like `addresses`, but also returns the paths of `unix://` entries.
     pub(super) fn addresses_and_sockets(&mut self, path: &str) -> Option<(Vec<IpAddr>, Vec<PathBuf>)> {
         let text = self.settings.text(path)?;
-        let expanded = template::expand(self.host, path, text);
-        let expanded = self.or(expanded, String::new());
+        let expanded = self.expanded(path, text);
+        // As in Consul, `client_addr` does not fall back to its default.
+        if expanded.trim().is_empty() && text.contains("{{") && path != "client_addr" {
+            return None;
+        }
         let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
         for word in expanded.split_whitespace() {
             match (word.strip_prefix("unix://"), word.trim_start_matches('[').trim_end_matches(']').parse()) {
@@ -126,14 +139,11 @@ impl SettingsReader<'_> {
         Some((addresses, sockets))
     }
 
-    /// The one address under a key.
+    /// The one address under a key. As in Consul, an empty value counts as not set.
     pub(super) fn address(&mut self, path: &str) -> Option<IpAddr> {
-        let before = self.problems.len();
         let addresses = self.addresses(path)?;
-        match addresses.as_slice() {
-            [] if self.problems.len() == before => self.broken(format!("{path} cannot be empty")),
-            [] | [_] => {}
-            [_, ..] => self.broken(format!("{path} cannot contain multiple addresses")),
+        if addresses.len() > 1 {
+            self.broken(format!("{path} cannot contain multiple addresses"));
         }
         addresses.first().copied()
     }

@@ -35,9 +35,15 @@ pub(super) struct Settings(BTreeMap<&'static str, SettingValue>);
 impl Settings {
     /// Parses one file or fragment, reporting all its problems.
     pub(super) fn read(source: &str, object: &Object) -> Result<Settings, ConfigError> {
+        let (settings, problems) = Settings::read_valid(source, object);
+        if problems.is_empty() { Ok(settings) } else { Err(ConfigError { source: Some(source.to_owned()), problems }) }
+    }
+
+    /// The valid settings of one file or fragment, and the problems of the others.
+    pub(super) fn read_valid(source: &str, object: &Object) -> (Settings, Vec<Problem>) {
         let (mut settings, mut problems) = (Settings::default(), Vec::new());
         settings.walk(source, object, "", &mut problems);
-        if problems.is_empty() { Ok(settings) } else { Err(ConfigError { source: Some(source.to_owned()), problems }) }
+        (settings, problems)
     }
 
     fn walk(&mut self, source: &str, object: &Object, block: &str, problems: &mut Vec<Problem>) {
@@ -155,7 +161,7 @@ impl Settings {
         self.0.get(path) == other.0.get(path)
     }
 
-    fn at(&self, path: &str) -> Option<&SettingValue> {
+    pub(super) fn at(&self, path: &str) -> Option<&SettingValue> {
         assert!(matches!(keys::find(path), KeyLookup::Key(_)), "{path} is not in the table of keys");
         self.0.get(path)
     }

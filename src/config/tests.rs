@@ -120,6 +120,7 @@ fn later_sources_replace_append_and_add() {
         ],
         fragments: vec!["datacenter = \"three\" ports { dns = 3 }".to_owned()],
         skipped: vec!["not read: a.conf".to_owned()],
+        ..Sources::default()
     };
     let config = load(&sources, &host()).unwrap();
     assert_eq!(config.warnings.first().map(String::as_str), Some("not read: a.conf"));
@@ -186,11 +187,7 @@ fn a_refusal_says_the_key_the_value_and_the_rule() {
         ("session_ttl_min = \"25h\"", "session_ttl_min 25h0m0s must be between 0s and 24h0m0s"),
         ("ports { http = 70000 }", "ports.http 70000 must be between -1 and 65535"),
         ("ports { serf_lan = -1 }", "ports.serf_lan must be a valid port from 1 to 65535"),
-        (
-            "retry_join = [\"provider=aws tag_key=x\"]",
-            "retry_join \"provider=aws ...\" asks a cloud provider for addresses, \
-            which this version cannot: list hosts, or a DNS name that has them all",
-        ),
+        ("retry_join = [\"provider=aws tag_key=x\"]", "retry_join entry 1 needs tag_key and tag_value"),
         ("retry_join = [\"a:99999\"]", "retry_join \"a:99999\" must have a port from 1 to 65535, or none"),
         ("primary_datacenter = \"dc 2\"", "primary_datacenter \"dc 2\" must consist of letters, digits, '-' and '_'"),
         ("reconnect_timeout = \"0s\"", "reconnect_timeout 0s must be at least 1s"),
@@ -275,6 +272,32 @@ fn names_of_metrics_have_the_prefix_and_the_host_as_asked_for() {
     assert_eq!(actual("telemetry { prometheus_retention_time = \"60s\" }"), ("consul".to_owned(), name()));
     assert_eq!(actual("telemetry { prometheus_retention_time = \"60s\" metrics_prefix = \"m\" }"), ("m".to_owned(), name()));
     assert_eq!(actual("telemetry { prometheus_retention_time = \"60s\" disable_hostname = true }"), ("consul".to_owned(), None));
+}
+
+#[test]
+fn an_absent_interface_stands_for_nothing() {
+    let absent = "{{ GetInterfaceIP `docker0` }}";
+    let text = format!(
+        r#"bind_addr = "{absent} {{{{ GetInterfaceIP `eth0` }}}}" client_addr = "127.0.0.2 {absent}" advertise_addr = "{absent}"
+        addresses {{ dns = "{absent}" }}"#
+    );
+    let config = parse(&text).unwrap();
+    assert_eq!(
+        format!("{} {:?} {:?}", config.advertise_addr, config.listen.http, config.listen.dns),
+        "10.9.8.7 [127.0.0.2:8500] [127.0.0.2:8600]"
+    );
+    assert_eq!(config.warnings.len(), 2, "a value that is left empty is named: {:?}", config.warnings);
+    assert_eq!(
+        parse(&format!("bind_addr = {absent:?}")),
+        Err(format!("bind_addr cannot be empty: {absent} finds no address on this host"))
+    );
+}
+
+#[test]
+fn tagged_addresses_add_to_those_that_are_advertised() {
+    let config = parse(r#"tagged_addresses { vpn = "100.64.0.1" lan = "10.9.8.7" wan = "192.0.2.1" }"#).unwrap();
+    assert_eq!(config.tagged_addresses, [("vpn".to_owned(), "100.64.0.1".to_owned())].into());
+    assert_eq!(config.warnings, ["tagged_addresses.wan has no effect, as in Consul: set advertise_addr_wan"]);
 }
 
 #[test]
@@ -363,6 +386,7 @@ fn no_refusal_shows_a_secret() {
         "cert_file = \"a\" key_file = \"-----BEGIN PRIVATE KEY-----s3cr3t\"",
         "retry_join = [\"provider=aws secret_access_key=s3cr3t\"]",
         "retry_join = \"provider=aws secret_access_key=s3cr3t\"",
+        "retry_join = \"exec=list --token s3cr3t\"",
         "retry_join = [\"http://me:s3cr3t@host\"]",
         "check { name = \"a\" interval = \"1s\" postgres = \"postgres://me:s3cr3t@host:x/\" }",
         "check { name = \"a\" interval = \"1s\" mysql = \"me:s3cr3t@tcp(host)/\" }",

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod antientropy;
 pub mod autopilot;
+pub mod discover;
 pub mod events;
 pub mod expiry;
 pub mod federation;

@@ -155,6 +155,21 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
             Ok(outcome.ended)
         }
     }
+    /// Like [`run_command`](Runtime::run_command), but returns the tail of stderr apart. The default keeps both streams
+    /// in the outcome.
+    fn capture_command(command: ProgramSpec) -> impl Future<Output = io::Result<(ProgramOutcome, OutputTail)>> + Send {
+        async move { Ok((Self::run_command(command).await?, OutputTail::new(0))) }
+    }
+    /// An environment variable, unless it is unset or empty. The default has none.
+    fn variable(name: &str) -> Option<String> {
+        let _ = name;
+        None
+    }
+    /// Reads a file outside the data directory, and fails if it has more than `max` bytes. The default has no files.
+    fn read_file(path: &Path, max: usize) -> impl Future<Output = io::Result<Vec<u8>>> + Send {
+        let _ = (path, max);
+        std::future::ready(Err(io::ErrorKind::NotFound.into()))
+    }
     /// The host's root CA certificates, in DER.
     fn trusted_authorities() -> impl Future<Output = Vec<Vec<u8>>> + Send;
     /// The crypto provider for TLS.

@@ -190,6 +190,20 @@ impl Runtime for Tokio {
         command::stream(command, output).await
     }
 
+    async fn capture_command(command: ProgramSpec) -> io::Result<(ProgramOutcome, super::OutputTail)> {
+        command::capture(command).await
+    }
+
+    fn variable(name: &str) -> Option<String> {
+        std::env::var(name).ok().filter(|value| !value.is_empty())
+    }
+
+    async fn read_file(path: &Path, max: usize) -> io::Result<Vec<u8>> {
+        let (file, mut bytes) = (tokio::fs::File::open(path).await?, Vec::new());
+        tokio::io::AsyncReadExt::read_to_end(&mut tokio::io::AsyncReadExt::take(file, max as u64 + 1), &mut bytes).await?;
+        if bytes.len() > max { Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("longer than {max} bytes"))) } else { Ok(bytes) }
+    }
+
     async fn trusted_authorities() -> Vec<Vec<u8>> {
         let found = Tokio::spawn_blocking(rustls_native_certs::load_native_certs).await;
         // An unreadable file's CAs are skipped. Certificates that they signed are then rejected with a clear error.

@@ -1,14 +1,16 @@
 //! Join, leave and force-leave.
 
+use crate::agent::assembly::discover::hosts_of;
 use crate::agent::assembly::handle::Agent;
 use crate::agent::gossip::GossipPool;
 use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::{Operation, PoolKind};
 use crate::api::operator::PeerSelector;
+use crate::config::JoinEntry;
 use crate::gossip::{IdentityConflict, Member, MemberStatus};
 use crate::model::simulation::if_planted;
-use crate::runtime::{Runtime, sleep, timeout};
-use futures_util::future::OptionFuture;
+use crate::runtime::{Runtime, UdpSocket, sleep, timeout};
+use futures_util::future::{OptionFuture, join_all};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -27,6 +29,19 @@ const OTHERS_START: Duration = Duration::from_secs(30);
 /// How long a starting agent waits for a dead node to release its name.
 const NAME_TIMEOUT: Duration = Duration::from_secs(20);
 const NAME_AGAIN: Duration = Duration::from_secs(1);
+
+/// How many discovered hosts a log line names.
+const MAX_LOGGED_HOSTS: usize = 32;
+
+/// What a list of entries stands for at one moment.
+#[derive(Default)]
+struct JoinTargets {
+    hosts: Vec<String>,
+    /// Why entries yielded no host.
+    failures: Vec<String>,
+    /// Whether an entry is a lookup, whose result may change.
+    may_grow: bool,
+}
 
 /// Why a join reached no agent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,54 +62,151 @@ impl<R: Runtime> Agent<R> {
         join::<R>(self.lan(), hosts, port).await.map(|(reached, _)| reached)
     }
 
-    /// Joins `start_join`. It retries only on a name conflict: if the name belongs to the dead node that this one
-    /// replaces, the pool notices within seconds.
-    pub(crate) async fn join_at_start(&self) -> Result<usize, JoinRefused> {
+    /// The hosts that the configured `entries` stand for. Joins over HTTP never come here: `exec=` runs commands.
+    async fn look_up(&self, entries: &[String]) -> JoinTargets {
+        let mut targets = JoinTargets::default();
+        let mut lookups = Vec::new();
+        for entry in entries {
+            match JoinEntry::parse(entry) {
+                Ok(JoinEntry::Host(host)) => targets.hosts.push(host),
+                Ok(entry) => lookups.push(Box::pin(async move { (entry.label(), hosts_of::<R>(&entry, &self.0.hooks.shell).await) })),
+                Err(rule) => targets.failures.push(format!("an entry {rule}")),
+            }
+        }
+        targets.may_grow = !lookups.is_empty();
+        for (source, found) in join_all(lookups).await {
+            match found {
+                Ok(hosts) => {
+                    tracing::info!(source, hosts = hosts[..hosts.len().min(MAX_LOGGED_HOSTS)].join(" "), "discovered agents to join");
+                    targets.hosts.extend(hosts);
+                }
+                Err(why) => targets.failures.push(format!("{source}: {why}")),
+            }
+        }
+        targets
+    }
+
+    async fn join_targets(&self, pool: PoolKind, targets: &JoinTargets) -> Result<usize, JoinRefused> {
+        if targets.hosts.is_empty() {
+            return Err(JoinRefused(targets.failures.join("; ")));
+        }
+        targets.failures.iter().for_each(|why| tracing::warn!(why, "cannot discover agents to join"));
+        if pool == PoolKind::Lan { self.join_lan(&targets.hosts).await } else { self.join_wan(&targets.hosts).await }
+    }
+
+    /// Joins a pool through configured entries, once.
+    pub(crate) async fn join_entries(&self, pool: PoolKind, entries: &[String]) -> Result<usize, JoinRefused> {
+        self.join_targets(pool, &self.look_up(entries).await).await
+    }
+
+    fn pool_of(&self, pool: PoolKind) -> &GossipPool<R> {
+        self.wan().filter(|_| pool == PoolKind::Wan).unwrap_or(self.lan())
+    }
+
+    /// Whether one of `targets` is this agent. Consul counts that as a successful join, which lets all servers share
+    /// one list.
+    async fn is_among(&self, pool: PoolKind, targets: &JoinTargets) -> bool {
+        let (bound, advertised) = (self.pool_of(pool).local_addr(), self.pool_of(pool).local().addr());
+        for host in &targets.hosts {
+            for addr in addresses_of::<R>(host, bound.port()).await.unwrap_or_default() {
+                let may_be_bound = bound.ip().is_unspecified() && addr.port() == bound.port();
+                if addr == bound || addr == advertised || (may_be_bound && is_local::<R>(addr).await) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// Joins `start_join` or `start_join_wan`. It retries only on a name conflict: if the name belongs to the dead node
+    /// that this one replaces, the pool notices within seconds.
+    ///
+    /// An agent that reaches only itself starts, and keeps trying the others.
+    pub(crate) async fn join_at_start(&self, pool: PoolKind) -> Result<(), JoinRefused> {
+        let entries = if pool == PoolKind::Lan { &self.config().start_join } else { &self.config().federation.start_join };
+        let targets = self.look_up(entries).await;
         let end = R::now() + NAME_TIMEOUT;
         loop {
-            match self.join_lan(&self.config().start_join).await {
-                Err(why) if IdentityConflict::is_of_a_name(&why.0) && R::now() < end => tracing::warn!(%why, "waiting for the node's name"),
-                outcome => return outcome,
+            match self.join_targets(pool, &targets).await {
+                Ok(_) if !self.expects_more(pool, &targets) => return Ok(()),
+                Ok(_) => break,
+                Err(why) if IdentityConflict::is_of_a_name(&why.0) => match pool == PoolKind::Lan && R::now() < end {
+                    true => tracing::warn!(%why, "waiting for the node's name"),
+                    false => return Err(why),
+                },
+                Err(_) if self.is_among(pool, &targets).await => break,
+                Err(why) => return Err(why),
             }
             sleep::<R>(NAME_AGAIN).await;
         }
+        tracing::info!("the join at startup reached only this agent itself: it keeps trying the others");
+        let (agent, entries) = (self.clone(), entries.clone());
+        self.keep(async move { _ = agent.join_with_retries(pool, &entries, 0).await });
+        Ok(())
     }
 
-    /// Joins `retry_join`, at most `retry_max` times unless that is 0. For the WAN pool the keys end in `_wan`.
+    /// Whether a join only met this agent itself, while a later lookup may find others. Servers that start together
+    /// may each be the only one that the provider lists yet.
+    fn expects_more(&self, pool: PoolKind, targets: &JoinTargets) -> bool {
+        targets.may_grow && self.pool_of(pool).members().len() < 2
+    }
+
+    /// Joins `retry_join`, and stops the agent after `retry_max` attempts. For the WAN pool the keys end in `_wan`.
+    pub(crate) async fn retry_join(&self, pool: PoolKind) {
+        let (lan, wan) = (self.config(), &self.config().federation);
+        let (entries, attempts, suffix) = match pool {
+            PoolKind::Lan => (&lan.retry_join, lan.retry_max, ""),
+            PoolKind::Wan => (&wan.retry_join, wan.retry_max, "_wan"),
+        };
+        match (self.join_with_retries(pool, entries, attempts).await, pool) {
+            (true, PoolKind::Lan) => self.join_when_stranded().await,
+            (true, PoolKind::Wan) => self.warn_if_still_alone(),
+            (false, _) => {
+                tracing::error!(attempt = attempts, "no more attempts to join (retry_max{suffix}): stopping");
+                let _ = self.0.gave_up.set((attempts, suffix));
+                Box::pin(self.shutdown(super::handle::ShutdownMode::Vanish)).await;
+            }
+        }
+    }
+
+    /// Joins `entries`, and returns false after `max` failed attempts, unless that is 0 or this agent is among them.
     ///
     /// The first retries are quick, so that agents started together do not wait `retry_interval` for one that is a
     /// moment late. All attempts within the first interval count as one.
-    pub(crate) async fn retry_join(&self, pool: PoolKind) {
-        let (lan, wan) = (self.config(), &self.config().federation);
-        let (hosts, interval, most, suffix) = match pool {
-            PoolKind::Lan => (&lan.retry_join, lan.retry_interval, lan.retry_max, ""),
-            PoolKind::Wan => (&wan.retry_join, wan.retry_interval, wan.retry_max, "_wan"),
-        };
-        let (mut attempt, mut pause, began) = (1, FIRST_RETRY.min(interval), R::now());
+    async fn join_with_retries(&self, pool: PoolKind, entries: &[String], mut max: u32) -> bool {
+        let interval = if pool == PoolKind::Lan { self.config().retry_interval } else { self.config().federation.retry_interval };
+        let (mut attempt, mut pause, began) = (1_u32, FIRST_RETRY.min(interval), R::now());
         loop {
-            let joined = if pool == PoolKind::Lan { self.join_lan(hosts).await } else { self.join_wan(hosts).await };
-            match joined {
+            let targets = self.look_up(entries).await;
+            match self.join_targets(pool, &targets).await {
+                Ok(_) if self.expects_more(pool, &targets) => {
+                    max = 0;
+                    tracing::debug!(again_in = ?pause, "discovered only this agent itself");
+                }
                 Ok(reached) if pool == PoolKind::Wan => {
                     tracing::info!(number_of_nodes = reached, "(WAN) joined");
-                    return self.warn_if_still_alone();
+                    return true;
                 }
-                Err(why) if why.met_closed_port() && R::now().since(began) < OTHERS_START && pool == PoolKind::Lan => {
+                Err(why)
+                    if why.met_closed_port()
+                        && !targets.hosts.is_empty()
+                        && R::now().since(began) < OTHERS_START
+                        && pool == PoolKind::Lan =>
+                {
                     tracing::info!(%why, again_in = ?pause, "no join target is listening yet");
                 }
                 Err(why) if pool == PoolKind::Wan => tracing::warn!(%why, attempt, again_in = ?pause, "(WAN) couldn't join"),
                 Ok(reached) => {
                     tracing::info!(reached, "joined the cluster");
-                    return self.join_when_stranded().await;
+                    return true;
                 }
                 Err(why) => tracing::warn!(%why, attempt, again_in = ?pause, "join failed"),
             }
             if pause == interval {
-                if most > 0 && attempt >= most {
-                    tracing::error!(attempt, "no more attempts to join (retry_max{suffix}): stopping");
-                    let _ = self.0.gave_up.set((attempt, suffix));
-                    return Box::pin(self.shutdown(super::handle::ShutdownMode::Vanish)).await;
+                if attempt == max && !self.is_among(pool, &targets).await {
+                    return false;
                 }
-                attempt += 1;
+                attempt = attempt.saturating_add(1);
             }
             sleep::<R>(pause).await;
             pause = (pause * 2).min(interval);
@@ -110,7 +222,7 @@ impl<R: Runtime> Agent<R> {
         while self.raft().is_none() {
             sleep::<R>(config.retry_interval.max(FIRST_RETRY)).await;
             if self.lan().local().status == MemberStatus::Alive && !self.lan().members().iter().any(serves) {
-                let reached = self.join_lan(&config.retry_join).await;
+                let reached = self.join_entries(PoolKind::Lan, &config.retry_join).await;
                 tracing::info!(?reached, "no server is left in the pool: tried retry_join again");
             }
         }
@@ -203,6 +315,13 @@ pub(crate) async fn join<R: Runtime>(
     }
     let refused = JoinRefused(failures.join("; "));
     if reached > 0 { Ok((reached, (!failures.is_empty()).then_some(refused))) } else { Err(refused) }
+}
+
+/// Whether `addr` is on this host: the route to it then has it as its source. Nothing is sent.
+async fn is_local<R: Runtime>(addr: SocketAddr) -> bool {
+    let any = if addr.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+    let Ok(socket) = R::udp_bind(SocketAddr::new(any, 0)).await else { return false };
+    addr.ip().is_loopback() || (socket.connect(addr).await.is_ok() && socket.local_addr().is_ok_and(|source| source.ip() == addr.ip()))
 }
 
 /// Resolves `host`, `host:port`, `[v6]` or `[v6]:port`.

@@ -4,6 +4,7 @@ pub(crate) mod access_control;
 pub(crate) mod backend;
 pub(crate) mod certificates;
 pub(crate) mod check_start;
+mod discover;
 pub(crate) mod handle;
 pub(crate) mod member_tags;
 pub(crate) mod membership;

@@ -231,7 +231,7 @@ impl<R: Runtime> Agent<R> {
         }
         self.0.watches.apply(&self.config().watches);
         if !self.config().start_join.is_empty() {
-            let joined = self.join_at_start().await;
+            let joined = self.join_at_start(PoolKind::Lan).await;
             joined.map_err(|e| StartError::Join(e.to_string()))?;
         }
         if !self.config().retry_join.is_empty() {

@@ -6,7 +6,7 @@ use crate::agent::gossip::{GossipPool, PoolNotice, PublicPool};
 use crate::agent::node::keyring;
 use crate::agent::support::start_error::StartError;
 use crate::agent::wire::PoolKind;
-use crate::config::Config;
+use crate::config::{Config, JoinEntry};
 use crate::gossip::{CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Scope, Tags, UserEvent};
 use crate::logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
 use crate::logic::reconcile::WAN_ADDR_TAG;
@@ -89,7 +89,7 @@ impl<R: Runtime> Agent<R> {
             );
         });
         if !settings.start_join.is_empty() {
-            self.join_wan(&settings.start_join).await.map_err(|why| StartError::Join(format!("start_join_wan: {why}")))?;
+            self.join_at_start(PoolKind::Wan).await.map_err(|why| StartError::Join(format!("start_join_wan: {why}")))?;
         }
         if let Some(wan) = self.wan().cloned().filter(|_| !settings.retry_join.is_empty()) {
             let agent = self.clone();
@@ -105,7 +105,7 @@ impl<R: Runtime> Agent<R> {
 
     /// Logs the entries of `retry_join_wan` that are this server. Not as a warning: all servers often share one list.
     async fn log_own_entries(&self, wan: &GossipPool<R>) {
-        for entry in &self.config().federation.retry_join {
+        for entry in self.config().federation.retry_join.iter().filter(|entry| matches!(JoinEntry::parse(entry), Ok(JoinEntry::Host(_)))) {
             if addresses_of::<R>(entry, wan.local_addr().port()).await.is_ok_and(|found| found.contains(&wan.local().addr())) {
                 tracing::info!(entry, "retry_join_wan names this server itself, which is skipped");
             }
@@ -265,7 +265,7 @@ impl<R: Runtime> Agent<R> {
         let is_alone = wan.local().tag(CLUSTER_TAG).is_some() && self.0.wan_memory.known().datacenters().is_empty();
         if (stay_away || is_alone) && !self.config().federation.retry_join.is_empty() {
             // The names may resolve to new addresses by now, or have resolved only to this datacenter so far.
-            let _ = self.join_wan(&self.config().federation.retry_join).await;
+            let _ = self.join_entries(PoolKind::Wan, &self.config().federation.retry_join).await;
         }
     }
 }

@@ -4,7 +4,7 @@
 //! [`CheckResult`] whose output explains it, in Consul's words where Consul has such a check. Output is truncated to
 //! the output limit, and each protocol limits how much it reads.
 
-mod dial;
+pub(super) mod dial;
 mod docker;
 mod grpc;
 mod h2;

@@ -6,6 +6,7 @@
 use super::log_file::RotatingFile;
 use super::say;
 use super::syslog::SyslogSender;
+use crate::agent::support::logging::json_line;
 use crate::config::Config;
 use crate::model::Instant;
 use crate::runtime::Runtime;
@@ -71,10 +72,9 @@ impl LogOutputs {
 
     /// Formats a warning like the other lines. It cannot go through `tracing`, which is in the middle of an event.
     fn warning(&self, message: &str) -> String {
-        let time = Tokio::wall().rfc3339();
         match self.is_json {
-            true => format!("{}\n", serde_json::json!({"timestamp": time, "level": "WARN", "fields": {"message": message}})),
-            false => format!("{time}  WARN {message}\n"),
+            true => json_line(Level::WARN, module_path!(), [("message".to_owned(), message.into())].into_iter().collect()),
+            false => format!("{}  WARN {message}\n", Tokio::wall().rfc3339()),
         }
     }
 }

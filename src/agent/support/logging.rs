@@ -5,13 +5,16 @@ use crate::api::monitor::{Level, LogLine};
 use crate::config::Config;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
+use serde_json::{Map, Value, json};
 use std::fmt;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
 use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, reload};
 
@@ -24,7 +27,7 @@ pub(crate) fn install(config: &Config, outputs: impl for<'a> MakeWriter<'a> + Se
     let (readers, readers_filter) = reload::Layer::new(Targets::new());
     // Reporting an error on a closed stderr would panic, and the agent must outlive its log's reader.
     let lines = tracing_subscriber::fmt::layer().with_writer(outputs).with_ansi(false).log_internal_errors(false);
-    let layer = if config.log_json { lines.json().boxed() } else { lines.with_target(false).boxed() };
+    let layer = if config.log_json { lines.event_format(JsonFormat).boxed() } else { lines.with_target(false).boxed() };
     let log = tracing_subscriber::registry().with(layer.with_filter(own)).with(LogStreamLayer(journal.clone()).with_filter(readers));
     // Fails only if a subscriber is already installed, which then stays.
     let _ = log.try_init();
@@ -39,6 +42,68 @@ pub(crate) fn install(config: &Config, outputs: impl for<'a> MakeWriter<'a> + Se
 pub fn log_to_stderr() {
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).log_internal_errors(false);
     let _ = tracing_subscriber::registry().with(lines.with_target(false).with_filter(filter(LevelFilter::INFO))).try_init();
+}
+
+/// One line of `log_json`. The names with `@` are Consul's; the others are those of release 0.1.
+pub(crate) fn json_line(level: tracing::Level, target: &str, fields: Map<String, Value>) -> String {
+    let time = chrono::DateTime::from_timestamp_nanos(i64::try_from(Tokio::wall().as_unix_nanos()).unwrap_or(i64::MAX));
+    let (time, message) = (time.to_rfc3339_opts(chrono::SecondsFormat::Micros, true), fields.get("message").and_then(Value::as_str));
+    let line = json!({
+        "@level": level.as_str().to_ascii_lowercase(),
+        "@message": message.unwrap_or_default(),
+        "@module": module_of(target),
+        "@timestamp": time,
+        "timestamp": time,
+        "level": level.as_str(),
+        "fields": fields,
+        "target": target,
+    });
+    format!("{line}\n")
+}
+
+struct JsonFormat;
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'static> FormatEvent<S, N> for JsonFormat {
+    fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        let mut fields = JsonEventFields(Map::new());
+        event.record(&mut fields);
+        writer.write_str(&json_line(*event.metadata().level(), event.metadata().target(), fields.0))
+    }
+}
+
+/// The fields of a tracing event. Numbers and booleans keep their types.
+struct JsonEventFields(Map<String, Value>);
+
+impl JsonEventFields {
+    fn add(&mut self, field: &Field, value: impl Into<Value>) {
+        self.0.insert(field.name().to_owned(), value.into());
+    }
+}
+
+impl Visit for JsonEventFields {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.add(field, format!("{value:?}"));
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.add(field, value);
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.add(field, value);
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.add(field, value);
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.add(field, value);
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        self.add(field, value);
+    }
 }
 
 /// The two reloadable filters. A reload fails only if the subscriber is gone.

@@ -64,6 +64,7 @@ pub(in crate::cli) fn read_argument(argument: &str, format: Option<SourceFormat>
 /// skipped and reported.
 fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -> Result<(), String> {
     let failed = |e: std::io::Error| format!("failed to read {}: {e}", path.display());
+    sources.paths.push(path.to_owned());
     if !fs::metadata(path).map_err(failed)?.is_dir() {
         let named = format.or_else(|| SourceFormat::of_file(&path.to_string_lossy().to_ascii_lowercase()));
         let rule = || format!("failed to read {}: its name must end in .json or .hcl, or -config-format must be set", path.display());

@@ -1,4 +1,4 @@
-//! The table of all configuration keys of Consul 1.10 to 1.21, with their types and their effect in Muster.
+//! The table of all configuration keys of Consul 1.10 to 1.22, with their types and their effect in Muster.
 //!
 //! A key that is not listed is an error. A key marked [`KeyEffect::NotYet`] is accepted, so that existing files load,
 //! and is logged at startup.
@@ -96,11 +96,17 @@ pub(super) fn all() -> impl Iterator<Item = &'static ConfigKey> {
     agent::KEYS.iter().chain(blocks::KEYS).chain(ignored::KEYS)
 }
 
-/// Keys that Consul has removed, with their replacements.
-const RENAMED: [(&str, &str); 6] = [
+/// Former keys of Consul, with their replacements. `ports.rpc` has none: commands use HTTP now.
+const RENAMED: [(&str, &str); 12] = [
+    ("acl.datacenter", "primary_datacenter"),
     ("dogstatsd_addr", "telemetry.dogstatsd_addr"),
     ("http_api_response_headers", "http_config.response_headers"),
-    ("ports.rpc", "ports.server"),
+    ("dogstatsd_tags", "telemetry.dogstatsd_tags"),
+    ("retry_join_azure", "retry_join"),
+    ("retry_join_ec2", "retry_join"),
+    ("retry_join_gce", "retry_join"),
+    ("serf_lan_bind", "serf_lan"),
+    ("serf_wan_bind", "serf_wan"),
     ("statsd_addr", "telemetry.statsd_address"),
     ("statsite_addr", "telemetry.statsite_address"),
     ("statsite_prefix", "telemetry.metrics_prefix"),
@@ -114,10 +120,20 @@ pub(super) fn nearest(path: &str) -> Option<&'static str> {
         return Some(meant);
     }
     let names = all().flat_map(|key| key.path.match_indices('.').map(|(dot, _)| &key.path[..dot]).chain([key.path]));
-    super::nearest(path, names).or_else(|| {
-        let leaf = path.rsplit('.').next().filter(|leaf| leaf.len() > 4)?;
-        all().map(|key| key.path).find(|known| known.rsplit('.').next() == Some(leaf))
-    })
+    let for_lan = || path.strip_suffix("_lan").and_then(|plain| all().map(|key| key.path).find(|known| *known == plain));
+    super::nearest_by_words(path, names).or_else(for_lan).or_else(|| elsewhere(path))
+}
+
+/// The key of this name in another block. A name of one word, such as `enabled`, means something else in each.
+fn elsewhere(path: &str) -> Option<&'static str> {
+    let (block, leaf) = path.rsplit_once('.').unwrap_or(("", path));
+    let mut namesakes =
+        all().filter(|key| key.effect != KeyEffect::NotYet && key.path.rsplit('.').next() == Some(leaf)).map(|key| key.path);
+    if block == "tls" {
+        return namesakes.find(|known| known.starts_with("tls.defaults."));
+    }
+    let is_telling = (leaf.contains('_') || leaf == "recursors") && !block.starts_with("tls.") && !block.starts_with("ports");
+    namesakes.next().filter(|_| is_telling && namesakes.next().is_none())
 }
 
 #[cfg(test)]
@@ -149,7 +165,17 @@ mod tests {
             ("port", Some("ports")),
             ("raft_multiplier", Some("performance.raft_multiplier")),
             ("dns_config.only_pasing", Some("dns_config.only_passing")),
-            ("ports.rpc", Some("ports.server")),
+            ("ports.rpc", None),
+            ("addresses.rpc", None),
+            ("addresses.server", None),
+            ("telemetry.enabled", None),
+            ("verify_incoming_grpc", None),
+            ("disable_script_checks", None),
+            ("retry_join_ec2", Some("retry_join")),
+            ("retry_join_lan", Some("retry_join")),
+            ("datadir", Some("data_dir")),
+            ("tls.ca_file", Some("tls.defaults.ca_file")),
+            ("dns_config.recursors", Some("recursors")),
             ("client", Some("client_addr")),
             ("http_port", Some("ports.http")),
             ("bogus", None),

@@ -25,7 +25,7 @@ const UNKNOWN: &str = "is a template this version does not know. It knows a sour
 /// Maximum number of pipeline stages in a template.
 const STAGES: usize = 16;
 
-/// Expands the templates in `text` for `host`.
+/// Expands the templates in `text` for `host`. One that finds no address is empty, as in Consul.
 pub(super) fn expand(host: &Host, key: &str, text: &str) -> Result<String, Problem> {
     let (mut out, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {
@@ -39,9 +39,6 @@ pub(super) fn expand(host: &Host, key: &str, text: &str) -> Result<String, Probl
         out.push_str(if left.is_some() { before.trim_end() } else { before });
         let refused = |rule: String| Problem::value(key, format!("{{{{ {} }}}}", template.trim()), rule);
         let found = stages(right.unwrap_or(inner)).and_then(|stages| evaluate(host, &stages)).map_err(refused)?;
-        if found.is_empty() {
-            return Err(refused("finds no address on this host".to_owned()));
-        }
         out.push_str(&found);
         rest = if right.is_some() { after.trim_start() } else { after };
     }

@@ -78,7 +78,7 @@ fn hyphens_trim_the_spaces_outside() {
 #[test]
 fn a_refused_template_says_why() {
     let refused = |text: &str| expand(&host(HOST), "bind_addr", text).unwrap_err().to_string();
-    assert_eq!(refused("{{ GetInterfaceIP \"eth9\" }}"), "bind_addr {{ GetInterfaceIP \"eth9\" }} finds no address on this host");
+    assert_eq!(expand(&host(HOST), "bind_addr", "{{ GetInterfaceIP \"eth9\" }}"), Ok(String::new()), "an absent interface is not refused");
     for (text, why) in [
         ("{{ GetPrivateIP", "must close its template"),
         ("{{ GetInterfaceIP \"eth0 }}", "must close its quote with \""),

@@ -36,13 +36,34 @@ const REAP_TIMEOUT: Duration = Duration::from_secs(1);
 /// reaps.
 pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
     let mut tail = OutputTail::new(command.output_limit);
-    let ended = run_into(&command, &mut tail).await?;
+    let ended = run_into(&command, None, &mut tail).await?;
     Ok(ProgramOutcome { ended, output: tail })
 }
 
 /// The same, and streams all output.
 pub async fn stream(command: ProgramSpec, mut output: mpsc::Sender<Vec<u8>>) -> io::Result<ProgramEnd> {
-    run_into(&command, &mut output).await
+    run_into(&command, None, &mut output).await
+}
+
+/// Like [`run`], with a second pipe for stderr.
+pub async fn capture(command: ProgramSpec) -> io::Result<(ProgramOutcome, OutputTail)> {
+    let (reader, writer) = io::pipe()?;
+    let mut pipe = Receiver::from_owned_fd(OwnedFd::from(reader))?;
+    let (mut output, mut errors) = (OutputTail::new(command.output_limit), OutputTail::new(PIECE));
+    let collect = async {
+        let mut piece = vec![0; PIECE];
+        while let Ok(length @ 1..) = pipe.read(&mut piece).await {
+            errors.write(&piece[..length]);
+        }
+        std::future::pending().await
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = run_into(&command, Some(writer), &mut output) => ended?,
+        never = collect => never,
+    };
+    drain(&pipe, &mut errors).await;
+    Ok((ProgramOutcome { ended, output }, errors))
 }
 
 /// Receives a command's output.
@@ -63,10 +84,10 @@ impl OutputSink for mpsc::Sender<Vec<u8>> {
     }
 }
 
-async fn run_into(command: &ProgramSpec, sink: &mut impl OutputSink) -> io::Result<ProgramEnd> {
+async fn run_into(command: &ProgramSpec, errors: Option<io::PipeWriter>, sink: &mut impl OutputSink) -> io::Result<ProgramEnd> {
     let (reader, writer) = io::pipe()?;
     let mut output = Receiver::from_owned_fd(OwnedFd::from(reader))?;
-    let mut group = spawn(command, writer)?;
+    let mut group = spawn(command, writer, errors)?;
     let feeding = feed(group.leader.stdin.take(), command.input.clone());
     let ended = timeout::<super::Tokio, _>(command.timeout, follow(&mut group.leader, feeding, &mut output, sink)).await;
     let ended = match ended {
@@ -82,10 +103,10 @@ async fn run_into(command: &ProgramSpec, sink: &mut impl OutputSink) -> io::Resu
     Ok(ended)
 }
 
-fn spawn(command: &ProgramSpec, writer: io::PipeWriter) -> io::Result<ChildGroup> {
+fn spawn(command: &ProgramSpec, writer: io::PipeWriter, errors: Option<io::PipeWriter>) -> io::Result<ChildGroup> {
     let (program, args) = command.args.split_first().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no program is named"))?;
     let mut spawning = tokio::process::Command::new(program);
-    let second = Stdio::from(writer.try_clone()?);
+    let second = Stdio::from(errors.map_or_else(|| writer.try_clone(), Ok)?);
     let stdin = if command.input.is_empty() { Stdio::null() } else { Stdio::piped() };
     spawning.args(args).stdin(stdin).stdout(writer).stderr(second).process_group(0);
     spawning.envs(command.env.iter().map(|(name, value)| (name, value)));

@@ -73,3 +73,25 @@ fn a_level_that_is_set_over_http_holds_until_the_next_reload() {
     assert_eq!(agent.json("/v1/agent/log-level"), Some(json!({"Level": "error"})));
     assert!(!is_logged("third-event"));
 }
+
+#[test]
+fn every_json_line_has_both_sets_of_names_from_the_start_to_a_fatal_error() {
+    let site = Site::new("log-json");
+    let agent = serving(&site, "log_json = true");
+    for signal in [rustix::process::Signal::USR1, rustix::process::Signal::USR2] {
+        agent.signal(signal);
+    }
+    agent.wait_until("it survives both signals", || agent.said().matches("\"signal\":\"SIGUSR").count() == 2);
+    let mut failing = site.agent(2, &["-log-json", "-join", &site.address(3)]).started();
+    assert_eq!(failing.ended(LONG), Some(1));
+    for (log, last) in [(&agent.log, "Muster agent running!"), (&failing.log, "start_join failed")] {
+        let text = fs::read_to_string(log).expect("a log");
+        for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
+            let line: serde_json::Value = serde_json::from_str(line).expect(line);
+            assert_eq!((&line["@message"], &line["@timestamp"]), (&line["fields"]["message"], &line["timestamp"]));
+            assert_eq!(line["@level"], line["level"].as_str().expect("a level").to_lowercase());
+            assert!(line["@module"].as_str().is_some_and(|module| module.starts_with("agent")) && line["target"].is_string());
+        }
+        assert!(text.contains(last), "{text}");
+    }
+}

@@ -1,5 +1,6 @@
 //! Operating an agent: reloads, logs, metrics, profiles and the reference docs.
 
+mod auto_reload;
 mod documents;
 mod logs;
 mod metrics;

@@ -90,7 +90,9 @@ fn warn_of_other_ids(config: &Config, view: &LocalView) {
 }
 
 fn own_node(config: &Config, node_id: NodeId, meta: &BTreeMap<String, String>) -> NodeSpec {
-    node_spec(node_id, config.node_name.clone(), config.advertise_addr, config.advertise_addr_wan, meta.clone())
+    let mut node = node_spec(node_id, config.node_name.clone(), config.advertise_addr, config.advertise_addr_wan, meta.clone());
+    node.tagged_addresses.extend(config.tagged_addresses.clone());
+    node
 }
 
 impl<R: Runtime> Clone for LocalAgent<R> {

@@ -1,0 +1,290 @@
+//! What an agent does differently from Consul with a given configuration, for `validate`.
+
+use super::load::Sources;
+use super::settings::{SettingValue, Settings};
+use super::tree::ConfigTree;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// How much a difference matters, worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DifferenceImpact {
+    /// The agent does not start.
+    Refused,
+    /// A protection is missing.
+    Unprotected,
+    /// A feature is missing.
+    Lost,
+    /// It works in another way.
+    Changed,
+    /// Nothing is lost.
+    Harmless,
+}
+
+/// One way in which the agent behaves differently from Consul.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConsulDifference {
+    /// How much it matters.
+    pub impact: DifferenceImpact,
+    /// The keys and services that cause it.
+    pub causes: Vec<String>,
+    /// What happens.
+    pub effect: &'static str,
+    /// What to do.
+    pub advice: &'static str,
+}
+
+impl fmt::Display for ConsulDifference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let impact = format!("{:?}", self.impact).to_ascii_lowercase();
+        write!(f, "[{impact}] {}\n   {}\n   What to do: {}", self.causes.join(", "), self.effect, self.advice)
+    }
+}
+
+use DifferenceImpact::{Changed, Harmless, Lost, Refused, Unprotected};
+
+/// The beginnings of the keys that matter only to a service mesh.
+const MESH_KEYS: &str = "connect ports.grpc ports.sidecar ports.expose ports.proxy addresses.grpc tls.grpc xds config_entries \
+    enable_central_service_config default_intention_policy performance.grpc performance.enable_xds";
+
+/// Keys without effect by their beginnings, with impact, effect and advice. Other such keys are harmless.
+const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
+    ("audit", Unprotected, "No audit log is written.", "Log requests in a reverse proxy in front of the HTTP API."),
+    (
+        "limits.request_limits",
+        Unprotected,
+        "Servers do not limit the total rate of reads and writes.",
+        "Set limits.rpc_rate on client agents, and limits.http_max_conns_per_client.",
+    ),
+    (
+        "server_rejoin_age_max",
+        Unprotected,
+        "A server rejoins its cluster however long it was down.",
+        "Delete the data directory of a server that you retire.",
+    ),
+    (
+        "segment partition",
+        Unprotected,
+        "There are no network segments or admin partitions: all agents share one gossip pool and one catalog.",
+        "Run one datacenter for each, and federate them.",
+    ),
+    (
+        "primary_gateways",
+        Lost,
+        "Datacenters do not federate through mesh gateways.",
+        "Let their servers reach each other on ports 8300 and 8302, and set retry_join_wan.",
+    ),
+    ("peering", Lost, "There is no cluster peering.", "If this cluster has peers, federate with retry_join_wan instead."),
+    ("snapshot_agent", Lost, "No snapshots are saved on a schedule.", "Run 'muster snapshot save' from a timer."),
+    ("ui", Lost, "There is no web UI: /ui/ responds with 404.", "Use 'muster members', 'muster catalog' and 'muster kv', or the HTTP API."),
+    (
+        "telemetry.statsite telemetry.circonus",
+        Lost,
+        "No metrics are sent to statsite or Circonus.",
+        "Set telemetry.statsd_address, telemetry.dogstatsd_addr or telemetry.prometheus_retention_time.",
+    ),
+    (
+        "telemetry.enable_host_metrics",
+        Lost,
+        "There are no metrics of the host.",
+        "Collect them with a host exporter, or read /v1/agent/host.",
+    ),
+    ("telemetry.certificate", Lost, "These settings do not monitor certificates.", "Watch the log, which warns 28 days before expiry."),
+    ("cloud", Lost, "The cluster is not linked to HashiCorp Cloud Platform.", "Remove the block."),
+    (
+        "autopilot.redundancy_zone_tag autopilot.upgrade_version_tag",
+        Lost,
+        "Autopilot has no redundancy zones and no automated upgrades.",
+        "Run one voter in each zone, and upgrade servers one at a time.",
+    ),
+    ("server_name", Changed, "It does not replace the name that TLS expects.", "Issue server certificates for server.DATACENTER.DOMAIN."),
+    (
+        "advertise_reconnect_timeout",
+        Changed,
+        "Others remember this agent as long as any failed member.",
+        "Set reconnect_timeout on all agents.",
+    ),
+    (
+        "http_config.read_ http_config.write_timeout http_config.idle_timeout limits.rpc_client_timeout",
+        Changed,
+        "The agent uses its own timeouts.",
+        "Set timeouts in the clients.",
+    ),
+    (
+        "acl.policy_ttl acl.role_ttl acl_policy_ttl acl_role_ttl",
+        Changed,
+        "Policies and roles are cached with their token.",
+        "Set acl.token_ttl.",
+    ),
+    ("raft_boltdb raft_logstore", Harmless, "The Raft log has its own format, and needs no tuning.", "Nothing."),
+];
+
+/// Keys for which false, zero or nothing asks for something.
+const ON_WHEN_BLANK: [(&str, &str, &str); 2] = [
+    ("disable_host_node_id", "The node ID is random, not derived from the host.", "Set node_id if it must outlive the data directory."),
+    ("disable_kv_key_validation", "Keys are not validated: any text is a key.", "Nothing, unless you rely on the refusal of keys."),
+];
+
+/// The differences that `sources` cause, worst first. It skips what is invalid, so it also works for sources that do
+/// not load.
+pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
+    let (mut settings, mut mesh_services) = (Settings::default(), Vec::new());
+    for (source, (tree, _)) in sources.files.iter().filter_map(|source| Some((source, source.tree().ok()?))) {
+        settings.merge(Settings::read_valid(&source.name, &tree).0);
+        let tree = ConfigTree::Object(tree);
+        mesh_services.extend(children(&tree, "service").into_iter().chain(children(&tree, "services")).filter_map(mesh_service));
+    }
+    let mut ignored: BTreeSet<String> = settings.without_effect().into_iter().collect();
+    let mut found = vec![mesh(&settings, mesh_services, take(&mut ignored, MESH_KEYS, |_| true))];
+    let mut add = |impact, causes, effect, advice| found.push(ConsulDifference { impact, causes, effect, advice });
+    let are_on =
+        |keys: &[&str]| keys.iter().filter(|key| settings.switch(key) == Some(true)).map(|key| (*key).to_owned()).collect::<Vec<_>>();
+    let by_hand = "Make a certificate for each client agent with 'muster tls cert create -client', and set cert_file and key_file there.";
+    add(Refused, are_on(&["auto_encrypt.tls", "auto_config.enabled"]), "Agents get no certificates or settings from servers.", by_hand);
+    let mut issuing = are_on(&["auto_encrypt.allow_tls"]);
+    issuing.extend(take(&mut ignored, "auto_config.authorization", |key| asks_for_something(&settings, key)));
+    add(Lost, issuing, "This server issues no certificates or settings to client agents.", by_hand);
+    for (starts, impact, effect, advice) in MISSING {
+        add(*impact, take(&mut ignored, starts, |key| asks_for_something(&settings, key)), effect, advice);
+    }
+    for (key, effect, advice) in ON_WHEN_BLANK {
+        add(Changed, take(&mut ignored, key, |key| !asks_for_something(&settings, key)), effect, advice);
+    }
+    let with_entry = |keys: &[&str], part: &str| {
+        keys.iter()
+            .filter(|key| settings.texts(key).iter().any(|entry| entry.contains(part)))
+            .map(|key| (*key).to_owned())
+            .collect::<Vec<_>>()
+    };
+    add(
+        Changed,
+        with_entry(&["start_join", "start_join_wan"], ""),
+        "The agent exits if no entry responds at startup and none is the agent itself. Consul 1.15 and later retry.",
+        "Use retry_join and retry_join_wan.",
+    );
+    add(
+        Changed,
+        with_entry(&["retry_join", "retry_join_wan"], "provider="),
+        "Cloud auto-join follows each provider's published API, but was tested against mocks only. validate contacts nobody.",
+        "Start one agent first, and look for \"discovered agents to join\" in its log.",
+    );
+    add(Harmless, ignored.into_iter().collect(), "These have no effect, and with these values none is needed.", "Nothing.");
+    found.retain(|difference| !difference.causes.is_empty());
+    found.sort_by_key(|difference| difference.impact);
+    found
+}
+
+/// Removes and returns the `keys` that begin with one of the words of `starts`, and are `chosen`.
+fn take(keys: &mut BTreeSet<String>, starts: &str, chosen: impl Fn(&str) -> bool) -> Vec<String> {
+    keys.extract_if(.., |key| starts.split(' ').any(|start| key.starts_with(start)) && chosen(key)).collect()
+}
+
+/// Templates set many keys to a value that turns their feature off.
+fn asks_for_something(settings: &Settings, key: &str) -> bool {
+    let is_off = |block: &ConfigTree| {
+        let says = |key, value: ConfigTree| children(block, key).contains(&&value);
+        block.is_blank() || says("enabled", ConfigTree::Bool(false)) || says("mode", ConfigTree::Text("disabled".to_owned()))
+    };
+    match settings.at(key) {
+        _ if key.starts_with("ui_config.") && settings.switch("ui_config.enabled") == Some(false) && key != "ui_config.dir" => false,
+        Some(SettingValue::Bool(on)) => *on,
+        Some(SettingValue::Text(text)) => !text.is_empty() && text != "default",
+        Some(SettingValue::Texts(texts)) => !texts.is_empty(),
+        Some(SettingValue::Open(blocks)) => !blocks.iter().all(is_off),
+        other => other.is_some(),
+    }
+}
+
+/// The values under `key`, with lists flattened. As in definitions, case and underscores do not matter.
+fn children<'a>(tree: &'a ConfigTree, key: &str) -> Vec<&'a ConfigTree> {
+    let ConfigTree::Object(object) = tree else { return Vec::new() };
+    let values = object.iter().filter(|(name, value)| name.replace('_', "").eq_ignore_ascii_case(key) && **value != ConfigTree::Null);
+    values.flat_map(|(_, value)| if let ConfigTree::List(items) = value { items.as_slice() } else { std::slice::from_ref(value) }).collect()
+}
+
+/// The name of a service that is part of a mesh, and whether it has a sidecar.
+fn mesh_service(service: &ConfigTree) -> Option<(String, bool)> {
+    let in_connect = |key| children(service, "connect").into_iter().flat_map(move |connect| children(connect, key));
+    let has_sidecar = in_connect("sidecarservice").next().is_some();
+    let is_member = has_sidecar || in_connect("native").chain(children(service, "kind")).any(|value| !value.is_blank());
+    let name = children(service, "name").first().map(|name| format!(" {name}")).unwrap_or_default();
+    is_member.then(|| (format!("service{name}"), has_sidecar))
+}
+
+fn mesh(settings: &Settings, services: Vec<(String, bool)>, keys: Vec<String>) -> ConsulDifference {
+    let blocks = |key| if let Some(SettingValue::Open(blocks)) = settings.at(key) { blocks.as_slice() } else { &[] };
+    let entries = blocks("config_entries").iter().flat_map(|block| children(block, "bootstrap"));
+    // Templates write the defaults for all proxies whether or not there are any.
+    let is_default = |kind: &ConfigTree| matches!(kind, ConfigTree::Text(kind) if kind == "proxy-defaults" || kind == "mesh");
+    let has_entries = !entries.flat_map(|entry| children(entry, "kind")).all(is_default);
+    let has_gateways =
+        blocks("connect").iter().flat_map(|block| children(block, "enablemeshgatewaywanfederation")).any(|on| !on.is_blank());
+    let (impact, effect, advice) = if services.is_empty() && !has_entries && !has_gateways {
+        (
+            Harmless,
+            "You lose nothing: there is no service mesh and no gRPC port, and these files use neither.",
+            "Nothing, unless sidecars are registered elsewhere, as by Nomad jobs or Kubernetes pods. Those need Consul.",
+        )
+    } else {
+        (
+            if services.iter().any(|(_, has_sidecar)| *has_sidecar) { Refused } else { Unprotected },
+            "You lose the service mesh: there are no sidecars, gateways, intentions or mTLS between services.",
+            "Keep Consul for these services. Or remove their mesh settings, and connect them through DNS or 'muster proxy' with their own TLS.",
+        )
+    };
+    ConsulDifference { impact, causes: services.into_iter().map(|(name, _)| name).chain(keys).collect(), effect, advice }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DifferenceImpact::{self, Changed, Harmless, Lost, Refused, Unprotected};
+    use super::{MESH_KEYS, MISSING, consul_differences};
+    use crate::config::keys::{self, KeyEffect};
+    use crate::config::{ConfigSource, SourceFormat, Sources};
+
+    fn check(text: &str, expected: &[(DifferenceImpact, &str)]) {
+        let files = vec![ConfigSource { name: "a.hcl".to_owned(), format: SourceFormat::Hcl, text: text.to_owned() }];
+        let found = consul_differences(&Sources { files, ..Sources::default() });
+        let found: Vec<_> = found.iter().map(|difference| (difference.impact, difference.causes.join(" "))).collect();
+        assert_eq!(found, expected.iter().map(|(impact, causes)| (*impact, (*causes).to_owned())).collect::<Vec<_>>(), "{text}");
+    }
+
+    #[test]
+    fn the_mesh_is_lost_only_if_something_uses_it() {
+        check("server = true service { name = \"web\" connect {} }", &[]);
+        check("connect { enabled = true } ports { grpc = 8502 }", &[(Harmless, "connect ports.grpc")]);
+        check("config_entries { bootstrap = [{ kind = \"proxy-defaults\" }] }", &[(Harmless, "config_entries")]);
+        check("config_entries { bootstrap { Kind = \"service-intentions\" } }", &[(Unprotected, "config_entries")]);
+        check("services = [{ name = \"gw\" kind = \"mesh-gateway\" }]", &[(Unprotected, "service \"gw\"")]);
+        check(
+            "connect { enabled = true } service { name = \"web\" connect { sidecar_service {} } }",
+            &[(Refused, "service \"web\" connect")],
+        );
+        check(r#"{"service": {"Name": "web", "Connect": [{"SidecarService": {}}]}}"#, &[(Refused, "service \"web\"")]);
+    }
+
+    #[test]
+    fn the_worst_comes_first_and_a_feature_that_is_off_is_harmless() {
+        check(
+            r#"disable_update_check = true start_join = ["a"] ui = true audit { enabled = true } auto_encrypt { tls = true } bogus = 1"#,
+            &[
+                (Refused, "auto_encrypt.tls"),
+                (Unprotected, "audit"),
+                (Lost, "ui"),
+                (Changed, "start_join"),
+                (Harmless, "disable_update_check"),
+            ],
+        );
+        check(
+            r#"ui = false partition = "default" peering { enabled = false } limits { request_limits { mode = "disabled" read_rate = -1 } }"#,
+            &[(Harmless, "limits.request_limits partition peering ui")],
+        );
+    }
+
+    #[test]
+    fn every_row_is_about_keys_without_effect() {
+        for start in MISSING.iter().map(|row| row.0).chain([MESH_KEYS]).flat_map(|starts| starts.split(' ')) {
+            assert!(keys::all().any(|key| key.effect == KeyEffect::NotYet && key.path.starts_with(start)), "{start}");
+        }
+    }
+}
