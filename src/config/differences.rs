@@ -125,11 +125,12 @@ const ON_WHEN_BLANK: [(&str, &str, &str); 2] = [
     ("disable_kv_key_validation", "Keys are not validated: any text is a key.", "Nothing, unless you rely on the refusal of keys."),
 ];
 
-/// The differences that `sources` cause, worst first. It skips what is invalid, so it also works for sources that do
-/// not load.
+/// The differences that `sources` cause, worst first. It skips invalid keys, so it also works for sources that do not
+/// load. After a syntax error it returns none, since that file may define anything.
 pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
     let (mut settings, mut mesh_services) = (Settings::default(), Vec::new());
-    for (source, (tree, _)) in sources.files.iter().filter_map(|source| Some((source, source.tree().ok()?))) {
+    for source in &sources.files {
+        let Ok((tree, _)) = source.tree() else { return Vec::new() };
         settings.merge(Settings::read_valid(&source.name, &tree).0);
         let tree = ConfigTree::Object(tree);
         mesh_services.extend(children(&tree, "service").into_iter().chain(children(&tree, "services")).filter_map(mesh_service));
