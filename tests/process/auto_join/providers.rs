@@ -161,3 +161,16 @@ fn a_refusal_is_logged_without_the_token_and_counts_for_retry_max() {
     assert!(said.contains("status 401: unauthorized: bad token <hidden>") && !said.contains("s3cr3t"), "{said}");
     assert_eq!(mock.requests.lock().expect("no panic").len(), 2);
 }
+
+#[test]
+fn https_goes_through_the_proxy_of_the_environment() {
+    let scene = Scene::new("join-proxy");
+    let proxy =
+        MockCloud::start("http", vec![(&["CONNECT api.invalid:443 ", "Proxy-Authorization: Basic dTpzM2NyM3Q="], 502, String::new())]);
+    let mut agent = isolated(&scene.site, 2, &["-retry-join=provider=linode api_token=s3cr3t endpoint=api.invalid"]);
+    let url = proxy.url.replace("://", "://u:s3cr3t@");
+    agent.variables.extend([("HTTPS_PROXY", url), ("NO_PROXY", "other.invalid".to_owned())]);
+    agent.start();
+    eventually("the proxy's refusal is logged", LONG, || agent.said().contains("HTTPS_PROXY: status 502"), || agent.said());
+    assert!(!agent.said().contains("s3cr3t"));
+}
