@@ -20,6 +20,7 @@ mod wire;
 pub use assembly::handle::{Agent, ShutdownMode};
 pub use assembly::{certificates::read_certificates, check_start::check_start, reload::ReloadError, start::start};
 pub use production::run_production;
+pub(crate) use support::data_dir::refuse_consul_server;
 pub use support::data_dir::{DataDirError, LAYOUT_FILE};
 pub use support::definition_warnings::advice;
 pub use support::hooks::{AgentHooks, AgentNotice, ResourceUsage};

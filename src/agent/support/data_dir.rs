@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::model::NodeId;
 use crate::runtime::{Disk, Runtime, replace_file};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The newest layout version that this release reads and writes.
 const LAYOUT: u32 = 1;
@@ -62,6 +62,18 @@ pub enum DataDirError {
         /// The file with the stored ID.
         file: PathBuf,
     },
+    /// It holds the Raft state of a Consul server.
+    #[error(
+        "data_dir {path} holds the state of a Consul server ({file}), which Muster cannot read: it would form an empty cluster. Nothing was \
+         changed. Keep this directory, give this server an empty data_dir, and copy the keys with `consul kv export` and `muster kv import`, \
+         as \"Migrate a cluster\" in docs/consul.md describes"
+    )]
+    Consul {
+        /// The data directory.
+        path: PathBuf,
+        /// The file in it that only Consul writes.
+        file: String,
+    },
     /// An I/O error.
     #[error("data_dir {path}: {source}: check that the directory exists, is writable for this user, and that its disk has room")]
     Io {
@@ -83,6 +95,9 @@ pub struct DataDir<D> {
 pub async fn open<R: Runtime>(path: PathBuf, config: &Config) -> Result<DataDir<R::Disk>, DataDirError> {
     let io_error = |source| DataDirError::Io { path: path.clone(), source };
     let disk = R::disk(&path).map_err(io_error)?;
+    if config.server {
+        refuse_consul_server(&disk, &path)?;
+    }
     disk.lock().map_err(|e| match e.kind() {
         io::ErrorKind::AddrInUse => DataDirError::InUse(path.clone()),
         _ => io_error(e),
@@ -110,7 +125,20 @@ pub async fn open<R: Runtime>(path: PathBuf, config: &Config) -> Result<DataDir<
     Ok(DataDir { disk, node_id })
 }
 
-async fn check_layout<D: Disk>(disk: &D, path: &std::path::Path) -> Result<(), DataDirError> {
+/// Refuses a directory with a Consul server's log. The empty cluster that would form there has none of Consul's
+/// tokens, so its first caller could bootstrap the ACLs.
+pub(crate) fn refuse_consul_server<D: Disk>(disk: &D, path: &Path) -> Result<(), DataDirError> {
+    let list = |dir| disk.list(dir).map_err(|source| DataDirError::Io { path: path.to_owned(), source });
+    let (raft, wal) = (list("raft")?, list("raft/wal")?);
+    // Consul has two log stores. The names of its segments, unlike ours, have a dash.
+    let bolt = raft.iter().find(|name| matches!(name.as_str(), "raft.db" | "peers.info")).map(|name| format!("raft/{name}"));
+    let file = bolt.or_else(|| wal.iter().find(|name| *name == "wal-meta.db").map(|name| format!("raft/wal/{name}")));
+    // Earlier releases started here regardless, and what they stored must keep opening.
+    let has_own_log = wal.iter().any(|name| name.ends_with(".wal") && !name.contains('-'));
+    file.filter(|_| !has_own_log).map_or(Ok(()), |file| Err(DataDirError::Consul { path: path.to_owned(), file }))
+}
+
+async fn check_layout<D: Disk>(disk: &D, path: &Path) -> Result<(), DataDirError> {
     let io_error = |source| DataDirError::Io { path: path.to_owned(), source };
     let Some(found) = read_line(disk, LAYOUT_FILE).map_err(io_error)? else {
         return replace_file(disk, LAYOUT_FILE, LAYOUT.to_string().as_bytes()).await.map_err(io_error);

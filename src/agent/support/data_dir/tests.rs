@@ -21,7 +21,7 @@ impl Place {
     }
 
     fn write(&self, name: &str, text: &str) {
-        std::fs::create_dir_all(&self.0).unwrap();
+        std::fs::create_dir_all(self.0.join(name).parent().unwrap()).unwrap();
         std::fs::write(self.0.join(name), text).unwrap();
     }
 
@@ -95,4 +95,26 @@ fn a_directory_has_one_agent_at_a_time() {
     assert!(matches!(place.opened(None), Err(DataDirError::InUse(path)) if path == place.0));
     drop(held);
     place.opened(None).unwrap();
+}
+
+#[test]
+fn a_server_refuses_a_consul_servers_directory_and_writes_nothing() {
+    for file in ["raft/raft.db", "raft/peers.info", "raft/wal/wal-meta.db"] {
+        let place = Place::new();
+        place.write(file, "");
+        place.write("raft/wal/00000000000000000001-0000000000000000.wal", "");
+        let refused = place.opened(None).unwrap_err().to_string();
+        assert!(refused.contains(&format!("a Consul server ({file})")) && refused.contains("kv export"), "{refused}");
+        assert_eq!(std::fs::read_dir(&place.0).unwrap().count(), 1, "only raft/ is there");
+    }
+}
+
+#[test]
+fn consuls_log_stops_neither_a_client_agent_nor_a_server_with_a_log_of_its_own() {
+    let place = Place::new();
+    place.write("raft/raft.db", "");
+    let id = Tokio::block_on(open::<Tokio>(place.0.clone(), &Config { server: false, ..config(None) })).unwrap().node_id;
+    assert!(matches!(place.opened(None), Err(DataDirError::Consul { .. })), "a client agent's files do not make it ours");
+    place.write("raft/wal/0000000000000001.wal", "");
+    assert_eq!(place.opened(None).unwrap(), id);
 }
