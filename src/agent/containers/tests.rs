@@ -95,7 +95,7 @@ impl Engine {
         let names = self.names.lock().expect("no panic while held");
         match target {
             "/version" => r#"{"ApiVersion":"1.41","MinAPIVersion":"1.12"}"#.to_owned(),
-            "/v1.41/containers/json" => {
+            list if list.starts_with("/v1.41/containers/json?") => {
                 let listed: Vec<String> = names.iter().map(|name| format!(r#"{{"Id":"{name}"}}"#)).collect();
                 format!("[{}]", listed.join(","))
             }

@@ -76,6 +76,9 @@ struct EventAttributes {
     /// The container that connected to or disconnected from a network.
     #[serde(default)]
     container: Option<String>,
+    /// Only Podman names the network here. Its actor is the container, whereas Docker's is the network.
+    #[serde(default)]
+    network: Option<String>,
 }
 
 /// Splits the stream into JSON documents, with or without newlines between them.
@@ -108,7 +111,8 @@ impl EventLines {
 
 impl DockerEvent {
     fn news(self) -> Option<ContainerNews> {
-        let container = if self.r#type == "network" { self.actor.attributes.container? } else { self.actor.id };
+        let EventActor { id, attributes } = self.actor;
+        let container = if self.r#type == "network" { attributes.container.or(attributes.network.map(|_| id))? } else { id };
         (!container.is_empty()).then_some(ContainerNews { container })
     }
 }
@@ -124,13 +128,14 @@ mod tests {
             "\n",
             r#"{"Type":"network","Action":"connect","Actor":{"ID":"net","Attributes":{"container":"bb","name":"bridge"}}}"#,
             r#"{"Type":"network","Action":"disconnect","Actor":{"ID":"net","Attributes":{}}}"#,
+            r#"{"Type":"network","Action":"connect","Actor":{"ID":"cc","Attributes":{"name":"web","network":"back","podId":""}}}"#,
             "\n"
         );
         for cut in 1..text.len() {
             let mut lines = EventLines::default();
             text.as_bytes().chunks(cut).for_each(|piece| lines.take(piece));
             let reported: Vec<&str> = lines.news.iter().map(|news| news.container.as_str()).collect();
-            assert_eq!((reported, lines.is_broken), (vec!["aa", "bb"], false), "cut into pieces of {cut}");
+            assert_eq!((reported, lines.is_broken), (vec!["aa", "bb", "cc"], false), "cut into pieces of {cut}");
             assert!(lines.text.len() <= 1, "what was read is not kept");
         }
     }

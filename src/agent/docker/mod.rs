@@ -63,13 +63,25 @@ impl<R: Runtime> DockerClient<R> {
 
     /// The running containers, including paused ones.
     pub async fn containers(&self) -> Result<Vec<ListedContainer>, DockerError> {
-        self.read("list containers", "/containers/json", MAX_LIST_BYTES).await
+        // Podman's plain list lacks paused containers.
+        let filters = utf8_percent_encode(r#"{"status":["running","paused"]}"#, NON_ALPHANUMERIC);
+        self.read("list containers", &format!("/containers/json?filters={filters}"), MAX_LIST_BYTES).await
     }
 
     /// Inspects a container. `None` if it does not exist.
     pub async fn container(&self, id: &str) -> Result<Option<Container>, DockerError> {
-        let path = format!("/containers/{}/json", utf8_percent_encode(id, NON_ALPHANUMERIC));
-        match self.read("inspect container", &path, MAX_ANSWER_BYTES).await {
+        let Some(mut container) = self.inspect("inspect container", "containers", id).await? else { return Ok(None) };
+        if container.is_pod_member() && !container.image.is_empty() {
+            let image = self.inspect("inspect image", "images", container.image.trim_start_matches("sha256:")).await?;
+            container.image_ports = image.map(|image| image.config.exposed_ports.into_keys().collect());
+        }
+        Ok(Some(container))
+    }
+
+    /// Inspects a container or an image, whose `Config` has the same shape. `None` if it does not exist.
+    async fn inspect(&self, step: &'static str, kind: &str, id: &str) -> Result<Option<Container>, DockerError> {
+        let path = format!("/{kind}/{}/json", utf8_percent_encode(id, NON_ALPHANUMERIC));
+        match self.read(step, &path, MAX_ANSWER_BYTES).await {
             Ok(container) => Ok(Some(container)),
             Err(DockerError::Refused { status: 404, .. }) => Ok(None),
             Err(error) => Err(error),

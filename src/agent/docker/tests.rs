@@ -48,7 +48,7 @@ fn containers_and_networks_are_read_in_the_version_that_was_agreed_on() {
     Tokio::block_on(async {
         let engine = Engine::start("reads", |target| match target {
             "/version" => version("1.41", "1.12"),
-            "/v1.41/containers/json" => {
+            list if list.starts_with("/v1.41/containers/json?filters=") && list.contains("paused") => {
                 (200, r#"[{"Id":"aa","Names":["/web"],"State":"running","Status":"Up 2 minutes (healthy)"}]"#.into())
             }
             "/v1.41/containers/aa/json" => (200, r#"{"Id":"aa","Name":"/web","State":{"Running":true},"Config":{"Env":null}}"#.into()),
@@ -77,7 +77,7 @@ fn an_engine_that_was_exchanged_is_asked_again_which_version_it_speaks() {
         let engine = Engine::start("upgrade", move |target| match target {
             "/version" if upgraded.swap(true, std::sync::atomic::Ordering::SeqCst) => version("1.52", "1.44"),
             "/version" => version("1.41", "1.12"),
-            "/v1.51/containers/json" => (200, "[]".into()),
+            list if list.starts_with("/v1.51/containers/json?") => (200, "[]".into()),
             _ => (400, r#"{"message":"client version 1.41 is too old. Minimum supported API version is 1.44"}"#.into()),
         });
         let docker = DockerClient::<Tokio>::connect(&engine.path).await.expect("connects");
@@ -121,4 +121,21 @@ fn who_cannot_be_talked_to_is_told_with_what_to_do() {
         std::fs::remove_file(&shut).expect("removes");
     });
     assert!(Path::new(USUAL_SOCKET).is_absolute());
+}
+
+#[test]
+fn a_member_of_a_pod_comes_with_the_ports_of_its_image() {
+    Tokio::block_on(async {
+        let member =
+            r#"{"Id":"aa","Image":"sha256:ff","HostConfig":{"NetworkMode":"container:bb"},"NetworkSettings":{"Ports":{"80/tcp":null}}}"#;
+        let engine = Engine::start("pod", move |target| match target {
+            "/version" => version("1.41", "1.24"),
+            "/v1.41/containers/aa/json" => (200, member.into()),
+            "/v1.41/images/ff/json" => (200, r#"{"Id":"sha256:ff","Config":{"ExposedPorts":{"6379/tcp":{}}}}"#.into()),
+            _ => (404, r#"{"message":"no such object"}"#.into()),
+        });
+        let docker = DockerClient::<Tokio>::connect(&engine.path).await.expect("connects");
+        let member = docker.container("aa").await.expect("answers").expect("is there");
+        assert_eq!(member.image_ports, Some(["6379/tcp".to_owned()].into()));
+    });
 }

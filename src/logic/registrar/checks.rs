@@ -21,6 +21,9 @@ const DOCKER_CHECK: &str = "docker:";
 /// ID prefix of the check that the container defines, as in Consul.
 const OWN_CHECK: &str = "service:";
 
+/// ID prefix of the check that stands in for an invalid one. Under the same ID it would inherit that one's status.
+const FAILED_CHECK: &str = "invalid:";
+
 /// ID of the check that mirrors Docker's health status.
 pub fn docker_check_id(service: &str) -> String {
     format!("{DOCKER_CHECK}{service}")
@@ -32,6 +35,8 @@ pub(super) struct CheckSubject<'a> {
     pub spec: &'a ServiceSpec,
     /// `address:port` within the container's own network.
     pub inner: String,
+    /// `address:port` of the service's port over TCP; `None` if it has only UDP.
+    pub tcp: Option<String>,
     pub scripts: HostScripts,
 }
 
@@ -50,19 +55,31 @@ pub(super) fn own_check(variables: &ServiceVariables, subject: &CheckSubject<'_>
     }))
 }
 
+/// A check that is always critical, so that a service whose check cannot be set up does not count as healthy.
+pub(super) fn failed_check(spec: &ServiceSpec, why: String) -> CheckDefinition {
+    let name = format!("Invalid check of '{}'", spec.name);
+    CheckDefinition { notes: why, initial: Some(CheckStatus::Critical), ..check(FAILED_CHECK, name, spec, Probe::Ttl { ttl: HOLDS }) }
+}
+
+/// A variable that asks for a check over TCP.
+pub(super) fn needs_tcp(variables: &ServiceVariables) -> Option<&ServiceVariable> {
+    ["check_http", "check_https", "check_tcp", "check_grpc"].into_iter().find_map(|key| variables.variable(key))
+}
+
 /// The probe and its interval. If several kinds are set, the first in this order wins, as in registrator.
 fn probe(variables: &ServiceVariables, subject: &CheckSubject<'_>) -> Result<Option<(Probe, Duration)>, String> {
-    let CheckSubject { container, spec, inner, scripts } = subject;
+    let CheckSubject { container, spec, inner, tcp, scripts } = subject;
     let interval = span(variables, "check_interval")?.unwrap_or(INTERVAL);
-    let at =
-        if spec.address.contains(':') { format!("[{}]:{}", spec.address, spec.port) } else { format!("{}:{}", spec.address, spec.port) };
+    let at = tcp.clone().unwrap_or_default();
+    let over_tcp = |key: &str| variables.text(key).filter(|_| tcp.is_some());
     let trust = if is_true(variables, "check_tls_skip_verify") { CertificateTrust::Any } else { CertificateTrust::Verified };
     let tls = TlsProbe { trust, ..TlsProbe::default() };
     let http = |scheme: &str, path: &str| {
         let slash = if path.starts_with('/') { "" } else { "/" };
+        let method = variables.text(&format!("check_{scheme}_method")).or(variables.text("check_http_method"));
         Probe::Http(HttpProbe {
             url: format!("{scheme}://{at}{slash}{path}"),
-            method: variables.text("check_http_method").unwrap_or_default().to_owned(),
+            method: method.unwrap_or_default().to_owned(),
             headers: BTreeMap::new(),
             body: String::new(),
             tls: tls.clone(),
@@ -70,11 +87,13 @@ fn probe(variables: &ServiceVariables, subject: &CheckSubject<'_>) -> Result<Opt
             expect: None,
         })
     };
-    let probe = if let Some(path) = variables.text("check_http") {
+    let probe = if let Some(path) = over_tcp("check_http") {
         http("http", path)
-    } else if let Some(path) = variables.text("check_https") {
+    } else if let Some(path) = over_tcp("check_https") {
         http("https", path)
     } else if let Some(line) = variables.text("check_cmd") {
+        // Brackets are a pattern to the shell.
+        let inner = if inner.starts_with('[') { format!("'{inner}'") } else { inner.clone() };
         let args = vec!["/bin/sh".to_owned(), "-c".to_owned(), format!("export SERVICE_ADDR={inner}; {line}")];
         Probe::Docker { container: container.id.clone(), shell: String::new(), args }
     } else if let Some(line) = variables.variable("check_script") {
@@ -88,9 +107,9 @@ fn probe(variables: &ServiceVariables, subject: &CheckSubject<'_>) -> Result<Opt
         Probe::Script { args: vec!["/bin/sh".to_owned(), "-c".to_owned(), line] }
     } else if let Some(ttl) = span(variables, "check_ttl")? {
         return Ok(Some((Probe::Ttl { ttl }, Duration::ZERO)));
-    } else if variables.text("check_tcp").is_some() {
+    } else if over_tcp("check_tcp").is_some() {
         Probe::Tcp { addr: at, tls: None }
-    } else if variables.text("check_grpc").is_some() {
+    } else if over_tcp("check_grpc").is_some() {
         Probe::Grpc { target: at, tls: is_true(variables, "check_grpc_use_tls").then_some(tls) }
     } else {
         return Ok(None);

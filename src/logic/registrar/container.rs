@@ -17,6 +17,12 @@ pub struct Container {
     pub id: String,
     /// The name, with a leading slash.
     pub name: String,
+    /// The ID of its image.
+    #[serde(deserialize_with = "or_default")]
+    pub image: String,
+    /// The ports that its image exposes. Known only for a member of a Podman pod.
+    #[serde(skip)]
+    pub image_ports: Option<BTreeSet<String>>,
     /// Run state and health.
     #[serde(deserialize_with = "or_default")]
     pub state: RunState,
@@ -133,6 +139,12 @@ pub struct NetworkEndpoint {
     pub ipv6_address: String,
 }
 
+impl NetworkEndpoint {
+    pub(super) fn has_address(&self, address: &str) -> bool {
+        self.ip_address == address || self.ipv6_address == address
+    }
+}
+
 impl Container {
     /// Its name without the slash.
     pub fn plain_name(&self) -> &str {
@@ -147,6 +159,11 @@ impl Container {
     /// The container whose network it uses (`--net container:X`), by its ID or name.
     pub fn network_owner(&self) -> Option<&str> {
         self.host_config.network_mode.strip_prefix("container:")
+    }
+
+    /// Whether it is listed with the ports of a network that it shares, as the members of a Podman pod are.
+    pub fn is_pod_member(&self) -> bool {
+        self.network_owner().is_some() && !self.network_settings.ports.is_empty()
     }
 }
 
@@ -196,6 +213,11 @@ impl ListedContainer {
     /// An entry with only an ID.
     pub fn new(id: impl Into<String>) -> ListedContainer {
         ListedContainer { id: id.into(), ..ListedContainer::default() }
+    }
+
+    /// Whether the container has this address in one of its networks.
+    pub(super) fn has_address(&self, address: &str) -> bool {
+        self.network_settings.networks.values().any(|endpoint| endpoint.has_address(address))
     }
 
     /// Whether this entry matches a later inspection. If not, the container changed in between and may have changed

@@ -4,13 +4,15 @@
 //! authoritative. A full comparison, on each connection and periodically, catches missed events.
 
 use super::plan::{HeldBack, PlanBasis, UpContainer};
+use super::services::services_on;
 use super::{
     Container, ContainerRegistration, ContainerService, ListedContainer, RegisteredServices, RegistrarOptions, RegistrationChange,
-    docker_check_id, services_of,
+    docker_check_id,
 };
 use crate::config::DeregisterMode;
 use crate::model::{Deadline, Instant, Machine};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// Maximum tracked containers; the same as an agent's service limit.
@@ -102,6 +104,8 @@ enum RegistrarPhase {
 #[derive(Debug)]
 pub struct Registrar {
     options: RegistrarOptions,
+    /// The host's address. `None` once the agent's address has turned out to be that of a container.
+    host: Option<IpAddr>,
     phase: RegistrarPhase,
     is_connected: bool,
     known: BTreeMap<String, KnownContainer>,
@@ -121,6 +125,7 @@ impl Registrar {
     /// A registrar with no known containers.
     pub fn new(options: RegistrarOptions) -> Registrar {
         Registrar {
+            host: Some(options.host_address),
             options,
             phase: RegistrarPhase::Blind,
             is_connected: false,
@@ -174,7 +179,25 @@ impl Registrar {
         self.phase = RegistrarPhase::Ready;
         self.next_comparison = Some(now + self.options.rules.resync);
         self.take_registered(registered);
+        self.check_host(&running);
         self.take_list(running);
+    }
+
+    /// Published ports are not at the agent's address if that belongs to a container. The list shows this before any
+    /// service is registered.
+    fn check_host(&mut self, running: &[ListedContainer]) {
+        let Some(host) = self.host.filter(|_| self.options.rules.ip.is_none()).map(|host| host.to_string()) else { return };
+        if !running.iter().any(|listed| listed.has_address(&host)) {
+            return;
+        }
+        self.host = None;
+        self.derive(self.known.keys().cloned().collect());
+        if !self.options.rules.internal {
+            self.outputs.push_back(RegistrarOutput::Warn(format!(
+                "the agent's address {host} is a container's, so services are registered at their containers' addresses, and those \
+                 in the host's network not at all; to register published ports, give the host's address as -advertise or ip"
+            )));
+        }
     }
 
     fn take_registered(&mut self, mut registered: RegisteredServices) {
@@ -213,7 +236,7 @@ impl Registrar {
             match self.options.rules.deregister {
                 // It changed after the list was requested; the inspection in flight decides.
                 _ if container.look.is_some() => {}
-                DeregisterMode::Always => drop(self.known.remove(&id)),
+                DeregisterMode::Always => self.forget(&id),
                 DeregisterMode::OnSuccess => self.look_at(&id),
             }
         }
@@ -284,7 +307,7 @@ impl Registrar {
                 let services = std::mem::take(&mut container.services);
                 services.iter().for_each(|service| drop(self.held_back.remove(&service.definition.spec.id)));
                 container.facts = Some(*facts);
-                self.find_services(id);
+                self.derive([self.guests_of(id), vec![id.to_owned()]].concat());
             }
             // It failed: exit codes above 127 are signals.
             Some(facts) if self.options.rules.deregister == DeregisterMode::OnSuccess && matches!(facts.state.exit_code, 1..=127) => {
@@ -292,23 +315,33 @@ impl Registrar {
                     container.has_failed = true;
                 }
             }
-            Some(_) | None => drop(self.known.remove(id)),
+            Some(_) | None => self.forget(id),
         }
     }
 
-    /// Finds the services of a container, and of those that use its network.
-    fn find_services(&mut self, id: &str) {
-        let name = self.known[id].facts.as_ref().map(|facts| facts.plain_name().to_owned()).unwrap_or_default();
+    /// Drops a container. Those that used its network have none now.
+    fn forget(&mut self, id: &str) {
+        let guests = self.guests_of(id);
+        self.known.remove(id);
+        self.derive(guests);
+    }
+
+    /// The containers that use this one's network.
+    fn guests_of(&self, id: &str) -> Vec<String> {
+        let name = self.known.get(id).and_then(|container| container.facts.as_ref()).map(Container::plain_name);
         let uses_it = |container: &KnownContainer| {
             let owner = container.facts.as_ref().and_then(Container::network_owner);
-            owner.is_some_and(|owner| owner == id || owner == name)
+            owner.is_some_and(|owner| owner == id || Some(owner) == name)
         };
-        let guests = self.known.iter().filter(|(_, container)| uses_it(container)).map(|(id, _)| id.clone());
-        let changed: Vec<String> = guests.chain([id.to_owned()]).collect();
+        self.known.iter().filter(|(_, container)| uses_it(container)).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Derives the services of these containers anew.
+    fn derive(&mut self, changed: Vec<String>) {
         for id in changed {
-            let Some(facts) = self.known[&id].facts.as_ref() else { continue };
+            let Some(facts) = self.known.get(&id).and_then(|container| container.facts.as_ref()) else { continue };
             let network = facts.network_owner().and_then(|owner| self.find(owner));
-            let services = services_of(facts, network, &self.options);
+            let services = services_on(self.host, facts, network, &self.options);
             if let Some(container) = self.known.get_mut(&id) {
                 container.services = services;
             }

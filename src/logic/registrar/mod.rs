@@ -8,6 +8,7 @@ mod container;
 mod machine;
 mod options;
 mod plan;
+mod reach;
 mod services;
 mod tags;
 mod variables;

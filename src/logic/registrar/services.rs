@@ -1,9 +1,10 @@
 //! Derives services from a container.
 
-use super::checks::{CheckSubject, docker_check, docker_says, move_check, own_check};
+use super::checks::{CheckSubject, docker_check, docker_says, failed_check, move_check, needs_tcp, own_check};
+use super::reach::{ContainerPort, ContainerSite, joined};
 use super::tags::forced_tags;
 use super::variables::{ServiceVariables, split_tags};
-use super::{Container, PublishedAddress, RegistrarOptions};
+use super::{Container, RegistrarOptions};
 use crate::config::definition::fault_of_pair;
 use crate::health::CheckResult;
 use crate::logic::local::definition_hash;
@@ -43,58 +44,27 @@ pub struct ContainerService {
     pub is_id_chosen: bool,
 }
 
-/// A port of a container, and where it is reached.
-struct ContainerPort<'a> {
-    number: u16,
-    is_udp: bool,
-    /// `None` if it is not published.
-    published: Option<PublishedAddress>,
-    /// As the engine writes it.
-    key: &'a str,
-}
-
 /// The services of a container that is up, by registrator's rules. `network` is the container whose network it uses
 /// (`--net container:X`), if that is another one's and known.
 pub fn services_of(container: &Container, network: Option<&Container>, options: &RegistrarOptions) -> Vec<ContainerService> {
-    // A container that names a network is registered with its own address and port in it.
-    let is_inner = options.rules.internal || ServiceVariables::of(container, "").text("network").is_some();
-    let ports: Vec<ContainerPort<'_>> = ports_of(container).into_iter().filter(|port| is_inner || port.published.is_some()).collect();
-    // Ignored ports count too: ignoring one must not rename another port's service.
-    let is_one_of_several = ports.len() > 1;
-    ports.iter().filter_map(|port| service(container, network, port, is_one_of_several, options)).collect()
+    services_on(Some(options.host_address), container, network, options)
 }
 
-/// All ports, by number.
-fn ports_of(container: &Container) -> Vec<ContainerPort<'_>> {
-    let exposed = container.config.exposed_ports.keys();
-    // With host networking, or a network without publishing, an exposed port is reachable directly.
-    let as_it_is = |key: &String| {
-        let number = key.split('/').next().unwrap_or_default().to_owned();
-        Some(PublishedAddress { host_ip: String::new(), host_port: number })
-    };
-    let mut found: BTreeMap<&str, Option<PublishedAddress>> = exposed.map(|key| (key.as_str(), as_it_is(key))).collect();
-    for (key, published) in &container.network_settings.ports {
-        let first = published.as_ref().and_then(|published| published.first());
-        found.insert(key, first.filter(|first| !first.host_port.is_empty()).cloned());
-    }
-    let mut ports: Vec<ContainerPort<'_>> = found
-        .into_iter()
-        .filter_map(|(key, published)| {
-            let (number, protocol) = key.split_once('/').unwrap_or((key, "tcp"));
-            Some(ContainerPort { number: number.parse().ok()?, is_udp: protocol == "udp", published, key })
-        })
-        .collect();
-    ports.sort_by_key(|port| (port.number, port.key));
-    ports
-}
-
-fn service(
+/// Like [`services_of`], on a host whose address may be unknown.
+pub(super) fn services_on(
+    host: Option<IpAddr>,
     container: &Container,
     network: Option<&Container>,
-    port: &ContainerPort<'_>,
-    is_one_of_several: bool,
     options: &RegistrarOptions,
-) -> Option<ContainerService> {
+) -> Vec<ContainerService> {
+    let owner = container.network_owner().map_or(Some(container), |_| network);
+    let site = ContainerSite { container, owner, host, rules: &options.rules };
+    let ports = site.ports();
+    ports.iter().filter_map(|port| service(&site, port, &ports, options)).collect()
+}
+
+fn service(site: &ContainerSite<'_>, port: &ContainerPort, all: &[ContainerPort], options: &RegistrarOptions) -> Option<ContainerService> {
+    let container = site.container;
     let number = port.number.to_string();
     let variables = ServiceVariables::of(container, &number);
     if variables.text("ignore").is_some() {
@@ -103,9 +73,10 @@ fn service(
     let mut name = match variables.text("name") {
         Some(name) => name.to_owned(),
         None if options.rules.explicit => return None,
-        None => image_name(&container.config.image).to_owned(),
+        None => default_name(container)?.to_owned(),
     };
-    if is_one_of_several && !variables.names_port() {
+    // Ignored ports count too: ignoring one must not rename another port's service.
+    if all.len() > 1 && !variables.names_port() {
         name = format!("{name}-{number}");
     }
     let port_id = if port.is_udp { format!("{number}:udp") } else { number };
@@ -113,7 +84,7 @@ fn service(
     let id = variables.text("id").map_or_else(usual_id, str::to_owned);
     let mut problems = Vec::new();
     let mut spec = ServiceSpec::new(id, name);
-    (spec.address, spec.port) = address(container, network, port, &variables, options);
+    (spec.address, spec.port) = (port.at.0.clone(), i64::from(port.at.1));
     spec.tags = variables.text("tags").map(split_tags).unwrap_or_default();
     match forced_tags(&options.rules.tags, container) {
         Ok(forced) => spec.tags.extend(forced),
@@ -125,12 +96,18 @@ fn service(
     {
         problems.push(format!("{}={:?}: the container is in no network of this name", network.name, network.value));
     }
-    let inner = own_address(container, network, variables.text("network")).unwrap_or("127.0.0.1");
-    let subject = CheckSubject { container, spec: &spec, inner: format!("{inner}:{}", port.number), scripts: options.scripts };
+    let inner = joined(site.own_address(variables.text("network")).unwrap_or("127.0.0.1"), port.number);
+    // The number of a UDP port may be another container's TCP port.
+    let over_tcp = if port.is_udp { all.iter().find(|other| other.number == port.number && !other.is_udp) } else { Some(port) };
+    let subject =
+        CheckSubject { container, spec: &spec, inner, tcp: over_tcp.map(|port| joined(&port.at.0, port.at.1)), scripts: options.scripts };
     let own = own_check(&variables, &subject).unwrap_or_else(|why| {
-        problems.push(format!("{why}: the service has no such check"));
-        None
+        problems.push(format!("{why}: the service is critical until that is corrected"));
+        Some(failed_check(&spec, why))
     });
+    if let Some(variable) = needs_tcp(&variables).filter(|_| own.is_none()) {
+        problems.push(format!("{} does not apply to a port that has only UDP: use SERVICE_CHECK_CMD", variable.name));
+    }
     let docker_says = docker_says(container);
     let checks = own.into_iter().chain(docker_says.is_some().then(|| docker_check(&spec))).collect();
     if !problems.is_empty() {
@@ -140,58 +117,19 @@ fn service(
     Some(ContainerService { definition, docker_says, port: port_id, is_id_chosen: variables.text("id").is_some() })
 }
 
-/// The last part of an image's name without tag and digest: `redis` of `registry:5000/team/redis:7@sha256:..`.
-fn image_name(image: &str) -> &str {
+/// The last part of the image's name without tag and digest: `redis` of `registry:5000/team/redis:7@sha256:..`. `None`
+/// for the container that only holds a pod's network.
+fn default_name(container: &Container) -> Option<&str> {
+    let image = container.config.image.as_str();
+    let id = container.image.trim_start_matches("sha256:");
+    let is_id = image.starts_with("sha256:") || (image.len() >= 12 && image.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    if is_id || (!image.is_empty() && id.starts_with(image)) {
+        return Some(container.plain_name());
+    }
     let image = image.split('@').next().unwrap_or(image);
     let last = image.rsplit('/').next().unwrap_or(image);
-    last.split(':').next().unwrap_or(last)
-}
-
-/// Where a service is reached.
-fn address(
-    container: &Container,
-    network: Option<&Container>,
-    port: &ContainerPort<'_>,
-    variables: &ServiceVariables,
-    options: &RegistrarOptions,
-) -> (String, i64) {
-    let (rules, inner_port) = (&options.rules, i64::from(port.number));
-    let own = own_address(container, network, variables.text("network"));
-    let published = port.published.clone().unwrap_or_default();
-    let outer_port = published.host_port.parse().unwrap_or(inner_port);
-    let mode = container.host_config.network_mode.as_str();
-    let is_usual = matches!(mode, "" | "default" | "bridge" | "host") && variables.text("network").is_none();
-    // The host's address goes with the published port, the container's with its own port.
-    let (address, port) = match (own, rules.ip) {
-        (Some(own), _) if rules.internal => (own.to_owned(), inner_port),
-        (_, Some(ip)) if container.network_owner().is_none() => (ip.to_string(), outer_port),
-        (Some(own), _) if !is_usual => (own.to_owned(), inner_port),
-        (_, ip) => {
-            let given = published.host_ip.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified());
-            (ip.or(given).unwrap_or(options.host_address).to_string(), outer_port)
-        }
-    };
-    let labelled = container.config.labels.get(&rules.ip_label).filter(|label| !rules.ip_label.is_empty() && !label.is_empty());
-    match labelled {
-        // `10.0.0.7/24` as some networks write it.
-        Some(label) if container.network_owner().is_none() => (label.split('/').next().unwrap_or(label).to_owned(), port),
-        Some(_) | None => (address, port),
-    }
-}
-
-/// The container's own address: in the requested network, else the one it was started in, else any.
-fn own_address<'a>(container: &'a Container, network: Option<&'a Container>, wanted: Option<&str>) -> Option<&'a str> {
-    let at = container.network_owner().map_or(Some(container), |_| network).map(|owner| &owner.network_settings)?;
-    let address = |endpoint: &'a super::container::NetworkEndpoint| {
-        [&endpoint.ip_address, &endpoint.ipv6_address].into_iter().map(String::as_str).find(|ip| !ip.is_empty())
-    };
-    let mode = match container.host_config.network_mode.as_str() {
-        "" | "default" => "bridge",
-        mode => mode,
-    };
-    let named = [wanted, Some(mode)].into_iter().flatten().find_map(|name| at.networks.get(name).and_then(address));
-    let default = Some(at.ip_address.as_str()).filter(|ip| !ip.is_empty());
-    named.or(default).or_else(|| at.networks.values().find_map(address))
+    // In newer versions of Podman, that container has no image.
+    last.split(':').next().filter(|name| !matches!(*name, "" | "pause" | "podman-pause"))
 }
 
 /// Service metadata: unrecognized variables, plus Compose and Swarm labels.

@@ -175,7 +175,7 @@ impl EngineState {
         if path.starts_with("events") {
             return (200, String::new());
         }
-        if path == "containers/json" {
+        if path.starts_with("containers/json") {
             let up = self.containers.values().filter(|container| container["State"]["Running"] == true);
             return (200, Value::Array(up.map(listed).collect()).to_string());
         }

@@ -63,12 +63,12 @@ fn a_command_runs_in_the_container_and_a_script_beside_the_agent() {
     let Probe::Script { args } = probe(&["SERVICE_CHECK_SCRIPT=nc $SERVICE_IP $SERVICE_PORT"]) else { panic!("is one") };
     assert_eq!(args[2], "nc 192.168.1.102 8000");
     let refused = services(container("web", "web", &[("80/tcp", 8000)], &["SERVICE_CHECK_SCRIPT=rm x"]), &options());
-    assert_eq!(refused[0].definition.checks, []);
+    assert_eq!(refused[0].definition.checks[0].probe, Probe::Ttl { ttl: Duration::from_secs(87_600 * 3_600) });
     assert!(problem(&refused[0]).contains("enable_script_checks"));
 }
 
 #[test]
-fn a_variable_that_cannot_be_read_costs_the_check_and_is_named() {
+fn a_variable_that_cannot_be_read_makes_the_service_critical_and_is_named() {
     for variable in [
         "SERVICE_80_CHECK_INTERVAL=soon",
         "SERVICE_CHECK_INTERVAL=0s",
@@ -78,7 +78,9 @@ fn a_variable_that_cannot_be_read_costs_the_check_and_is_named() {
     ] {
         let (found, problem) = checks(&["SERVICE_CHECK_HTTP=/", variable]);
         let (name, value) = variable.split_once('=').expect("a pair");
-        assert_eq!(found, [], "{variable}");
+        let [check] = &found[..] else { panic!("{variable}: {found:?}") };
+        assert_eq!((check.id.as_str(), check.initial), ("invalid:hostname:web:80", Some(CheckStatus::Critical)), "{variable}");
+        assert!(check.notes.starts_with(name), "{}", check.notes);
         assert!(problem.starts_with(&format!("{name}={value:?} must be ")), "{problem}");
     }
 }
@@ -101,4 +103,18 @@ fn dockers_own_health_is_a_check_with_the_last_output() {
     let paused = services(web(json!({"Running": true, "Paused": true})), &options());
     let result = paused[0].docker_says.as_ref().expect("Docker says something");
     assert!(result.status == CheckStatus::Critical && result.output.contains("paused"), "{result:?}");
+}
+
+#[test]
+fn https_has_a_method_of_its_own() {
+    let Probe::Http(https) = probe(&["SERVICE_CHECK_HTTPS=/", "SERVICE_CHECK_HTTPS_METHOD=HEAD"]) else { panic!("is one") };
+    assert_eq!(https.method, "HEAD");
+}
+
+#[test]
+fn a_command_gets_an_ipv6_address_in_brackets() {
+    let web = container("web", "web", &[("80/tcp", 8000)], &["SERVICE_CHECK_CMD=true"]);
+    let web = with(web, "/NetworkSettings/Networks/bridge", json!({"GlobalIPv6Address": "fd00::2"}));
+    let Probe::Docker { args, .. } = services(web, &options()).remove(0).definition.checks.remove(0).probe else { panic!("is one") };
+    assert_eq!(args[2], "export SERVICE_ADDR='[fd00::2]:80'; true");
 }

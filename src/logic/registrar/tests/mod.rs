@@ -3,6 +3,7 @@
 mod checks;
 mod examples;
 mod machine;
+mod networks;
 mod rules;
 
 use super::{Container, ContainerService, HostScripts, RegistrarOptions, services_of};

@@ -15,6 +15,9 @@ fn a_name_is_the_last_part_of_the_image_without_tag_and_digest() {
     for image in ["web", "web:7", "team/web", "registry:5000/team/web:7", "registry:5000/web@sha256:abc", "web:7@sha256:abc"] {
         assert_eq!(names(image), "web", "{image}");
     }
+    for id in ["sha256:0123456789abcdef", "0123456789ab"] {
+        assert_eq!(names(id), "c", "an image without a name leaves the container's");
+    }
 }
 
 #[test]
