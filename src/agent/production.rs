@@ -47,6 +47,7 @@ pub fn run_production(
     }
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let systemd = SystemdSocket::named(std::env::var("NOTIFY_SOCKET").ok().as_deref());
+    let extension = systemd.clone().extend_startup(systemd::EXTEND_INTERVAL);
     let hooks = AgentHooks {
         on_fatal: Arc::new(move |why| disk_failed(why, is_json)),
         host: Arc::new(move || host_stats(&data_dir)),
@@ -59,7 +60,16 @@ pub fn run_production(
         log,
         observer: None,
     };
-    match Tokio::block_on(live(config, hooks, loaded, started)) {
+    let life = async {
+        // A task of its own, because recovery keeps this one busy.
+        let extension = Tokio::spawn(extension);
+        let started = |agent: &Agent<Tokio>| {
+            Tokio::abort(&extension);
+            started(agent);
+        };
+        live(config, hooks, loaded, started).await
+    };
+    match Tokio::block_on(life) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
             match is_json {

@@ -53,6 +53,17 @@ fn systemd_hears_when_the_agent_serves_reloads_and_stops() {
 }
 
 #[test]
+fn a_script_check_cannot_speak_to_systemd() {
+    let site = Site::new("notify-socket");
+    let check = r#"-hcl=check { name = "c" interval = "1s" args = ["sh", "-c", "echo socket: $NOTIFY_SOCKET."] }"#;
+    let mut agent = site.agent(1, &["-server", "-bootstrap-expect=1", "-enable-local-script-checks", check]);
+    agent.variables.push(("NOTIFY_SOCKET", format!("@muster-nobody-{}", std::process::id())));
+    let agent = agent.started();
+    let ran = || agent.json("/v1/agent/checks").is_some_and(|checks| checks["c"]["Output"] == "socket: .\n");
+    eventually("the check runs without the variable", LONG, ran, || agent.said());
+}
+
+#[test]
 fn clients_beyond_the_shells_limit_of_open_files_are_served() {
     let site = Site::new("open-files");
     let mut agent = site.agent(1, &["-server", "-bootstrap-expect=1", "-hcl=limits { http_max_conns_per_client = 0 }"]);

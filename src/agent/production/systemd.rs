@@ -2,6 +2,8 @@
 //! 90 s if it does not report readiness.
 
 use crate::agent::support::hooks::AgentNotice;
+use crate::runtime::sleep;
+use crate::runtime::tokio::Tokio;
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -11,7 +13,12 @@ use std::time::Duration;
 /// How long a notification blocks on a full socket.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How often a starting agent asks for more time, and the request: another minute.
+pub(super) const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
+const EXTEND: &str = "EXTEND_TIMEOUT_USEC=60000000";
+
 /// systemd's notification socket, if there is one.
+#[derive(Clone)]
 pub(super) struct SystemdSocket(Option<SocketAddr>);
 
 impl SystemdSocket {
@@ -28,6 +35,17 @@ impl SystemdSocket {
                 None
             }
         }))
+    }
+
+    /// Extends the unit's start timeout until it is dropped. Otherwise a long recovery would be killed.
+    pub(super) async fn extend_startup(self, interval: Duration) {
+        let Some(address) = self.0 else { return };
+        loop {
+            sleep::<Tokio>(interval).await;
+            if let Err(error) = send(&address, EXTEND) {
+                tracing::warn!(%error, "cannot notify systemd");
+            }
+        }
     }
 
     /// Sends a notification. A failure is only logged.
@@ -61,8 +79,9 @@ fn monotonic_micros() -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{SystemdSocket, monotonic_micros};
+    use super::{SystemdSocket, Tokio, monotonic_micros};
     use crate::agent::support::hooks::AgentNotice;
+    use crate::runtime::Runtime;
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
     use std::time::Duration;
@@ -96,6 +115,16 @@ mod tests {
             assert_eq!(heard(&listener), "STOPPING=1");
         }
         std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_long_start_asks_for_more_time_again_and_again() {
+        let name = format!("muster-extend-{}", std::process::id());
+        let listener = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+        Tokio::block_on(async {
+            let _starting = Tokio::spawn(SystemdSocket::named(Some(&format!("@{name}"))).extend_startup(Duration::from_millis(1)));
+            assert_eq!([heard(&listener), heard(&listener)], ["EXTEND_TIMEOUT_USEC=60000000"; 2]);
+        });
     }
 
     #[test]

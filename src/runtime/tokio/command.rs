@@ -109,6 +109,8 @@ fn spawn(command: &ProgramSpec, writer: io::PipeWriter, errors: Option<io::PipeW
     let second = Stdio::from(errors.map_or_else(|| writer.try_clone(), Ok)?);
     let stdin = if command.input.is_empty() { Stdio::null() } else { Stdio::piped() };
     spawning.args(args).stdin(stdin).stdout(writer).stderr(second).process_group(0);
+    // Only the agent speaks to systemd for its unit.
+    spawning.env_remove("NOTIFY_SOCKET");
     spawning.envs(command.env.iter().map(|(name, value)| (name, value)));
     Ok(ChildGroup { leader: spawning.spawn()? })
 }
