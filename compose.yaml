@@ -7,6 +7,7 @@
 
 x-server: &server
   image: muster
+  restart: unless-stopped
   network_mode: bridge
   command: &join
     - -retry-join=${BRIDGE:-172.17.0.1}:8301
@@ -37,6 +38,7 @@ services:
   # It registers this machine's containers, and answers their DNS questions.
   agent:
     image: muster
+    restart: unless-stopped
     network_mode: bridge
     hostname: agent
     command: *join
@@ -57,6 +59,7 @@ services:
   # Services do not know of Muster. Their variables say how they are registered.
   web:
     image: busybox
+    restart: unless-stopped
     network_mode: bridge
     command: sh -c "echo hello from web > /tmp/index.html; exec httpd -f -p 80 -h /tmp"
     expose: ["80"]
@@ -68,6 +71,7 @@ services:
     stop_signal: SIGKILL
   api:
     image: busybox
+    restart: unless-stopped
     network_mode: bridge
     command: sh -c "echo hello from api > /tmp/index.html; exec httpd -f -p 8080 -h /tmp"
     expose: ["8080"]
@@ -79,6 +83,7 @@ services:
 
   client:
     image: busybox
+    restart: unless-stopped
     network_mode: bridge
     command: sleep 1000000
     dns: ["${BRIDGE:-172.17.0.1}"]

@@ -162,6 +162,10 @@ impl<'a> Client<'a> {
         decoded(&self.succeed("GET", path, query, Vec::new())?)
     }
 
+    pub(super) fn endpoint(&self) -> &HttpAddress {
+        &self.endpoint
+    }
+
     /// An async client for the same agent, for commands that wait on several things at once.
     pub(super) fn remote(&self, args: &Args) -> RemoteAgent {
         RemoteAgent::new(self.endpoint.clone(), self.headers.clone(), args.value("datacenter").map(str::to_owned))

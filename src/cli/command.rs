@@ -32,7 +32,8 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
 ];
 
 /// Commands that only Muster itself starts. They work, but help, completion and man pages do not list them.
-pub(super) const INTERNAL: [&str; 4] = ["docker entrypoint", supervise::guard::NAME, "lock-guard", supervise::parent_death::NAME];
+pub(super) const INTERNAL: [&str; 5] =
+    ["docker entrypoint", "docker health", supervise::guard::NAME, "lock-guard", supervise::parent_death::NAME];
 
 /// All commands except the [`INTERNAL`] ones.
 pub(super) fn public_commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
@@ -122,6 +123,14 @@ const COMMANDS: &[CliCommand] = &[
         example: "-- version",
         flags: || [docker::entrypoint::FLAGS].concat(),
         action: Action::Report(docker::entrypoint::run),
+    },
+    CliCommand {
+        name: "docker health",
+        arguments: "",
+        about: "Internal: the health check of Muster's Docker image.",
+        example: "",
+        flags: || [docker::health::FLAGS].concat(),
+        action: Action::Report(docker::health::run),
     },
     CliCommand {
         name: "docker run-line",

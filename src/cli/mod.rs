@@ -73,7 +73,7 @@ use upload::FileBody;
 // `inline` here and on `serve` leaves the agent on tokio to be compiled in the calling crate: see `sim/agent/`.
 #[cfg_attr(feature = "simulation", inline)]
 pub fn run(args: &[String]) -> ExitCode {
-    match execute(args, &ThisProcess) {
+    match execute(&docker::entrypoint::arguments(args), &ThisProcess) {
         CommandEnd::Report(report) => print(&report),
         CommandEnd::Serve(config, args) => serve(*config, &args),
     }
@@ -138,6 +138,7 @@ fn serve(config: Config, args: &Args) -> ExitCode {
         say(&format!("==> Starting {product} agent...\n"));
     }
     agent::raise_open_files();
+    docker::health::watch(&config);
     let again = args.clone();
     run_production(
         config,

@@ -1,5 +1,8 @@
 //! Muster's image on real Docker engines: one command per host, DNS for containers, and recreating a container.
 
+mod consul_image;
+mod page;
+
 use super::engines::{Engine, Engines, has_docker, ran};
 use super::{LONG, SOON, Site, eventually, text};
 use crate::skip::{has_namespaces, has_programs};
@@ -96,7 +99,7 @@ fn a_container_made_again_is_the_same_node_at_another_address() {
     assert!(processes.lines().skip(1).all(|line| line.trim().starts_with("8500 ")), "nothing runs as root: {processes}");
     let script = "echo 'hello' | docker run -i --rm -e CONSUL_HTTP_ADDR=ADDRESS:8500 muster kv put b -".replace("ADDRESS", &address());
     assert!(text(&host.type_in(&script).stdout).contains("Success"), "other commands have their input");
-    let refused = host.type_in("docker run --rm --user 1000 muster -server");
+    let refused = host.type_in(&format!("docker run --rm --user 1000 -v {}:/data muster -server", host.folder.display()));
     let why = text(&refused.stderr);
     assert!(why.contains("the user 1000 cannot write to /data: mount a directory that it owns"), "{why}");
     assert_eq!(refused.status.code(), Some(1), "{why}");

@@ -54,12 +54,34 @@ pub(super) struct Engine {
     pub(super) namespace: String,
     /// The engine's own files.
     pub(super) folder: PathBuf,
+    /// Options of the engine's next start.
+    pub(super) options: String,
     process: Option<Child>,
 }
 
 impl Engines {
-    /// Starts `count` hosts with the images `muster` and `busybox`.
+    /// Starts `count` hosts with the images `muster` and `busybox`. Containers use their host's agent for DNS, as set
+    /// by `muster docker dns-setup`.
     pub(super) fn start(test: &str, count: usize) -> Result<Engines, String> {
+        Engines::with_options(test, count, |bridge| format!("$({} docker dns-setup -bridge={bridge})", env!("CARGO_BIN_EXE_muster")))
+    }
+
+    /// The same with engines as they are installed.
+    pub(super) fn without_dns(test: &str, count: usize) -> Result<Engines, String> {
+        Engines::with_options(test, count, |_| String::new())
+    }
+
+    /// A shell command that runs `line` in a copy of the files that build the image.
+    pub(super) fn in_checkout(&self, line: &str) -> String {
+        let (copy, project) = (self.folder.join("checkout"), env!("CARGO_MANIFEST_DIR"));
+        let (copy, binary) = (copy.display(), self.folder.join("muster/bin/muster"));
+        format!(
+            "mkdir -p {copy} && cd {copy} && cp -r {project}/Dockerfile {project}/.dockerignore {project}/scripts . && STATIC_BINARY={} {line}",
+            binary.display()
+        )
+    }
+
+    fn with_options(test: &str, count: usize, options: fn(&str) -> String) -> Result<Engines, String> {
         let id = std::process::id();
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}-{id}"));
         fs::create_dir_all(&folder).map_err(|e| e.to_string())?;
@@ -74,7 +96,7 @@ impl Engines {
         fs::write(engines.folder.join("resolv.conf"), format!("nameserver {RESOLVER}\n")).map_err(|e| e.to_string())?;
         let images = [muster_image(&engines.folder)?, busybox_image(&engines.folder)?];
         for number in 1..=count {
-            engines.add(number, count)?;
+            engines.add(number, count, options)?;
         }
         for host in &engines.hosts {
             host.wait_for_engine()?;
@@ -85,13 +107,20 @@ impl Engines {
         Ok(engines)
     }
 
-    fn add(&mut self, number: usize, count: usize) -> Result<(), String> {
+    fn add(&mut self, number: usize, count: usize, options: fn(&str) -> String) -> Result<(), String> {
         let (wire, namespace) = (&self.wire, format!("{}-{number}", self.wire));
         let (address, bridge) = (format!("10.78.0.{number}"), format!("10.79.{number}.1"));
         let folder = self.folder.join(format!("host{number}"));
         fs::create_dir_all(&folder).map_err(|e| e.to_string())?;
         ip(&format!("netns add {namespace}"))?;
-        self.hosts.push(Engine { address: address.clone(), bridge: bridge.clone(), namespace, folder, process: None });
+        self.hosts.push(Engine {
+            address: address.clone(),
+            bridge: bridge.clone(),
+            namespace,
+            folder,
+            options: options(&bridge),
+            process: None,
+        });
         let host = self.hosts.last_mut().expect("just pushed");
         let namespace = &host.namespace;
         ip(&format!("link add eth0 netns {namespace} type veth peer name host{number} netns {wire}"))?;
@@ -111,15 +140,14 @@ impl Engines {
 }
 
 impl Engine {
-    /// Starts the engine. Its containers use the host's agent for DNS, as set by `muster docker dns-setup`.
     fn start(&mut self) -> Result<(), String> {
         let folder = self.folder.display();
         let line = format!(
             "dockerd --iptables=false --storage-driver=vfs --bip {bridge}/24 \
              -H unix://{folder}/sock --data-root {folder}/data --exec-root {folder}/exec --pidfile {folder}/pid \
-             $({muster} docker dns-setup -bridge={bridge})",
+             {options}",
             bridge = self.bridge,
-            muster = env!("CARGO_BIN_EXE_muster"),
+            options = self.options,
         );
         self.process = Some(self.serve("log", &line)?);
         Ok(())
@@ -134,6 +162,19 @@ impl Engine {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/{}", self.namespace)).args(["unshare", "--mount", "sh", "-c", &script]);
         command.stdin(Stdio::null()).stdout(told).stderr(log).spawn().map_err(|e| format!("nsenter: {e}"))
+    }
+
+    /// Runs a program on this host, and returns its output.
+    pub(super) fn run(&self, line: &str) -> String {
+        let end = self.serve("output", line).expect("started").wait().expect("our own child");
+        let output = fs::read_to_string(self.folder.join("output")).unwrap_or_default();
+        assert!(end.success(), "{line}: {output}");
+        output
+    }
+
+    /// Starts the engine again after [`Engine::halt`].
+    pub(super) fn resume(&mut self) {
+        self.start().and_then(|()| self.wait_for_engine()).unwrap_or_else(|why| panic!("{why}"));
     }
 
     fn wait_for_engine(&self) -> Result<(), String> {
@@ -154,6 +195,8 @@ impl Engine {
         let mut command = Command::new("docker");
         command
             .args(words)
+            // BuildKit would ask a registry about the base.
+            .env("DOCKER_BUILDKIT", "0")
             .env("DOCKER_HOST", format!("unix://{}/sock", self.folder.display()))
             .env("HOSTNAME", self.address.replace('.', "-"));
         command
@@ -180,6 +223,11 @@ impl Engine {
     fn stop(&mut self) {
         let running = ran(&mut self.docker(&["ps", "--all", "--quiet"])).unwrap_or_default();
         let _ = ran(self.docker(&["rm", "--force", "--volumes"]).args(running.split_whitespace()));
+        self.halt();
+    }
+
+    /// Stops the engine, which stops its containers.
+    pub(super) fn halt(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         if let Some(id) = i32::try_from(process.id()).ok().and_then(Pid::from_raw) {
             let _ = kill_process(id, Signal::TERM);
@@ -214,7 +262,10 @@ struct ImageFile {
 fn muster_image(folder: &Path) -> Result<ImageFile, String> {
     let root = folder.join("muster");
     install(Path::new(env!("CARGO_BIN_EXE_muster")), &root, "muster")?;
-    fs::create_dir_all(root.join("config")).map_err(|e| e.to_string())?;
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/image"));
+    ran(script.env("STATIC_BINARY", root.join("bin/muster")).env("FILES_ONLY", folder.join("files")))?;
+    let copy = "cp -a files/*/root/. files/*/bin files/*/consul muster && chown -R 100:1000 muster/consul";
+    ran(Command::new("sh").args(["-c", copy]).current_dir(folder))?;
     let described = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/Dockerfile")).map_err(|e| e.to_string())?;
     let of_build = |line: &&str| !line.is_empty() && !["#", "FROM", "ARG", "COPY"].iter().any(|word| line.starts_with(word));
     let settings = described.lines().filter(of_build).map(|line| format!("--change={}", line.replace("$IMAGE", "muster")));
@@ -226,6 +277,8 @@ fn busybox_image(folder: &Path) -> Result<ImageFile, String> {
     let program = program.ok_or("busybox is not installed")?;
     let root = folder.join("busybox");
     install(program, &root, "busybox")?;
+    // It is also a base for the program under test.
+    install_libraries(Path::new(env!("CARGO_BIN_EXE_muster")), &root)?;
     for name in ran(Command::new(program).arg("--list"))?.lines().filter(|name| *name != "busybox") {
         symlink("busybox", root.join("bin").join(name)).map_err(|e| e.to_string())?;
     }
@@ -241,6 +294,10 @@ pub(super) fn install(program: &Path, root: &Path, name: &str) -> Result<(), Str
     fs::copy(program, root.join("bin").join(name)).map_err(|e| e.to_string())?;
     // The engine copies an image for each container. Half of a debug build are its symbols, so strip them if possible.
     let _ = ran(Command::new("strip").arg(root.join("bin").join(name)));
+    install_libraries(program, root)
+}
+
+fn install_libraries(program: &Path, root: &Path) -> Result<(), String> {
     let libraries = ran(Command::new("ldd").arg(program)).unwrap_or_default();
     for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
         let target = root.join(library.trim_start_matches('/'));

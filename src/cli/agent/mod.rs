@@ -6,7 +6,7 @@ mod sources;
 
 pub(super) use banner::banner;
 pub(super) use host::{DefaultRoute, default_route, raise_open_files};
-pub(super) use sources::read_argument;
+pub(super) use sources::{read as read_sources, read_argument};
 
 use super::args::{Args, FlagSpec, NO_EFFECT, switch, value};
 use crate::config::{Config, Flag, load};
@@ -32,7 +32,7 @@ pub(super) fn configuration(args: &Args) -> Result<Config, String> {
         return Err(format!("Unexpected extra arguments: {:?}. Flags begin with a dash", shown.collect::<Vec<_>>()));
     }
     let sources = sources::read(args)?;
-    load(&sources, &host::ask()).map_err(|e| e.to_string())
+    load(&sources, &host::ask()).map(super::docker::with_second_dns_port).map_err(|e| e.to_string())
 }
 
 /// Loads configuration files as an agent would, for `validate`.

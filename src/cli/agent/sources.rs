@@ -22,7 +22,7 @@ pub(super) const SOURCE_FLAGS: &[FlagSpec] = &[
 ];
 
 /// Reads everything `args` names.
-pub(super) fn read(args: &Args) -> Result<Sources, String> {
+pub(in crate::cli) fn read(args: &Args) -> Result<Sources, String> {
     let mut sources =
         Sources { profile: if args.is_on("dev") { DefaultsProfile::Dev } else { DefaultsProfile::Production }, ..Sources::default() };
     let format = args.value("config-format").map(SourceFormat::parse).transpose().map_err(|e| e.to_string())?;

@@ -1,8 +1,10 @@
 //! The user that an agent runs as in a container, and the permissions it needs.
 
-use crate::agent::LAYOUT_FILE;
+use super::volumes::STATE_FILES;
+use crate::cli::client::CommandEnvironment;
+use crate::cli::supervise::say;
 use rustix::fs::{Access, access};
-use rustix::process::{Gid, Uid, geteuid};
+use rustix::process::{Gid, Uid, geteuid, getgroups};
 use rustix::thread::{
     CapabilitySet, CapabilitySets, capabilities, configure_capability_in_ambient_set, set_capabilities, set_keep_capabilities,
     set_thread_groups, set_thread_res_gid, set_thread_res_uid,
@@ -12,83 +14,133 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-/// The UID and GID. The image's `/etc/passwd` names them `muster`.
-const OWN: u32 = 8500;
+/// The users `muster` and `consul` of the image's `/etc/passwd`. The second is that of Consul's image.
+const OWN: ContainerUser = ContainerUser { uid: 8500, gid: 8500 };
+const CONSUL: ContainerUser = ContainerUser { uid: 100, gid: 1000 };
 
-/// Holds the lowest port that an unprivileged process may bind.
-const FIRST_FREE_PORT: &str = "/proc/sys/net/ipv4/ip_unprivileged_port_start";
-const DNS_PORT: u32 = 53;
+/// Variables of Consul's image: the user and group to run as, and a switch that leaves users and owners alone.
+pub(super) const UID: &str = "CONSUL_UID";
+const GID: &str = "CONSUL_GID";
+const DISABLE: &str = "CONSUL_DISABLE_PERM_MGMT";
 
-/// The paths that an agent needs access to in its container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ContainerUser {
+    uid: u32,
+    gid: u32,
+}
+
+/// The paths that an agent needs access to in its container. None of them has to exist.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ContainerPaths {
     /// The data directory.
     pub(super) dir: Option<PathBuf>,
-    /// The Docker socket, which may not exist.
+    /// The Docker socket.
     pub(super) socket: Option<PathBuf>,
+    /// The configuration directory that Consul's image hands to its user.
+    pub(super) config_dir: Option<PathBuf>,
+    /// Configuration, certificates and keys.
+    pub(super) read: Vec<PathBuf>,
+    /// The directories of log files, the pid file and Unix sockets.
+    pub(super) written: Vec<PathBuf>,
 }
 
-/// If running as root, drops to Muster's user, which gets the data directory, the group of the Docker socket and the
-/// capability to bind low ports. Other users are left as they are. Returns warnings about missing permissions.
+/// If running as root, drops to the agent's user, which gets its directories, the group of the Docker socket and the
+/// capability to bind low ports. Other users are left as they are. Prints warnings about missing permissions.
 ///
 /// This changes only the calling thread, so it must run before other threads start.
-pub(super) fn settle(paths: &ContainerPaths) -> Vec<String> {
+///
+/// # Errors
+/// A variable names no user or group.
+pub(super) fn settle(paths: &ContainerPaths, env: &dyn CommandEnvironment) -> Result<(), String> {
     let mut warnings = Vec::new();
-    if geteuid().is_root() {
-        if let Some(dir) = &paths.dir
-            && let Err(error) = fs::create_dir_all(dir).and_then(|()| chown_dir(dir))
-        {
-            warnings.push(format!("{} cannot be chowned to the user {OWN}: {error}", dir.display()));
-        }
+    // As in Consul's image, an empty value counts too.
+    if geteuid().is_root() && std::env::var_os(DISABLE).is_none() {
+        let user = choose_user(paths, env)?;
+        warnings.extend(hand_over(paths, user));
         let group = paths.socket.as_deref().and_then(|socket| fs::metadata(socket).ok()).map(|socket| socket.gid());
-        if let Err(error) = drop_privileges(group) {
-            warnings.push(format!("the agent runs as root, because it cannot become the user {OWN}: {error}"));
+        if user.uid != 0
+            && let Err(error) = drop_privileges(user, group)
+        {
+            warnings.push(format!("the agent runs as root, because it cannot become the user {}: {error}", user.uid));
         }
     }
-    warnings.extend(missing(paths));
-    warnings
+    warnings.into_iter().chain(missing(paths)).for_each(|warning| say(format!("==> {warning}")));
+    Ok(())
+}
+
+/// The user that the variables name; else `consul`, if the paths were prepared for Consul's image; else `muster`.
+fn choose_user(paths: &ContainerPaths, env: &dyn CommandEnvironment) -> Result<ContainerUser, String> {
+    let number = |name: &str| {
+        let parse = |text: String| text.parse().ok().filter(|id| *id != u32::MAX).ok_or(format!("{name}={text:?} must be a numeric ID"));
+        env.var(name).map(parse).transpose()
+    };
+    let (uid, gid) = (number(UID)?, number(GID)?);
+    let is_owned = paths.dir.iter().chain(&paths.written).any(|dir| fs::metadata(dir).is_ok_and(|dir| dir.uid() == CONSUL.uid));
+    let is_private =
+        |file: Metadata| file.mode() & 0o004 == 0 && (file.uid() == CONSUL.uid || file.gid() == CONSUL.gid && file.mode() & 0o040 != 0);
+    let is_needed = paths.read.iter().flat_map(|path| path.ancestors()).any(|path| fs::metadata(path).is_ok_and(is_private));
+    let usual = if is_owned || is_needed || uid.or(gid).is_some() { CONSUL } else { OWN };
+    Ok(ContainerUser { uid: uid.unwrap_or(usual.uid), gid: gid.unwrap_or(usual.gid) })
+}
+
+/// Gives the user its directories. Returns warnings.
+fn hand_over(paths: &ContainerPaths, user: ContainerUser) -> Vec<String> {
+    // A directory with other files in it is somebody else's, and so is one that everybody may write to.
+    let is_unclaimed = |dir: &&PathBuf| {
+        let is_shared = fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o002 != 0);
+        dir.is_absolute() && !is_shared && !fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
+    };
+    let is_closed = |dir: &&PathBuf| fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o005 != 0o005 && dir.gid() != user.gid);
+    let dirs = paths.dir.iter().chain(paths.written.iter().filter(is_unclaimed)).chain(paths.config_dir.iter().filter(is_closed));
+    let failed = |dir: &PathBuf| {
+        let error = fs::create_dir_all(dir).and_then(|()| chown_dir(&fs::canonicalize(dir)?, user)).err()?;
+        Some(format!("{} cannot be chowned to the user {}: {error}", dir.display(), user.uid))
+    };
+    dirs.filter_map(failed).collect()
 }
 
 /// Chowns a directory. Recurses only if it holds the data of an agent that ran as another user, because mounted host
 /// directories may contain unrelated files.
-fn chown_dir(dir: &Path) -> io::Result<()> {
-    let mark = dir.join(LAYOUT_FILE);
-    if fs::symlink_metadata(&mark).is_ok_and(|mark| !is_own(&mark)) {
+fn chown_dir(dir: &Path, user: ContainerUser) -> io::Result<()> {
+    let mark = STATE_FILES.iter().map(|name| dir.join(name)).find(|mark| mark.exists());
+    if let Some(mark) = mark.filter(|mark| fs::symlink_metadata(mark).is_ok_and(|mark| mark.uid() != user.uid)) {
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();
             if path != mark {
-                chown_all(&path)?;
+                chown_all(&path, user)?;
             }
         }
         // Do this last, so that an interrupted run starts over.
-        lchown(mark, Some(OWN), Some(OWN))?;
+        chown(&mark, user)?;
     }
-    if is_own(&fs::symlink_metadata(dir)?) { Ok(()) } else { lchown(dir, Some(OWN), Some(OWN)) }
+    chown(dir, user).map(drop)
 }
 
-/// Links are not followed.
-fn chown_all(path: &Path) -> io::Result<()> {
-    let metadata = fs::symlink_metadata(path)?;
-    if !is_own(&metadata) {
-        lchown(path, Some(OWN), Some(OWN))?;
-    }
-    if metadata.is_dir() {
+fn chown_all(path: &Path, user: ContainerUser) -> io::Result<()> {
+    if chown(path, user)?.is_dir() {
         for entry in fs::read_dir(path)? {
-            chown_all(&entry?.path())?;
+            chown_all(&entry?.path(), user)?;
         }
     }
     Ok(())
 }
 
-fn is_own(metadata: &Metadata) -> bool {
-    (metadata.uid(), metadata.gid()) == (OWN, OWN)
+/// Links are not followed.
+fn chown(path: &Path, user: ContainerUser) -> io::Result<Metadata> {
+    let metadata = fs::symlink_metadata(path)?;
+    if metadata.uid() != user.uid {
+        lchown(path, Some(user.uid), Some(user.gid))?;
+    }
+    Ok(metadata)
 }
 
 /// Permanently drops root. One capability is kept, and is inherited by child processes.
-fn drop_privileges(group: Option<u32>) -> io::Result<()> {
-    let (user, own) = (Uid::from_raw(OWN), Gid::from_raw(OWN));
+fn drop_privileges(user: ContainerUser, group: Option<u32>) -> io::Result<()> {
+    let (user, own) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
     let kept = capabilities(None)?.permitted & CapabilitySet::NET_BIND_SERVICE;
-    set_thread_groups(&group.map(Gid::from_raw).into_iter().collect::<Vec<_>>())?;
+    // Those of `--group-add` stay.
+    let added = getgroups()?.into_iter().filter(|group| !group.is_root());
+    set_thread_groups(&added.chain(group.map(Gid::from_raw)).collect::<Vec<_>>())?;
     set_thread_res_gid(own, own, own)?;
     set_keep_capabilities(true)?;
     set_thread_res_uid(user, user, user)?;
@@ -111,12 +163,6 @@ fn missing(paths: &ContainerPaths) -> Vec<String> {
         && access(socket, Access::READ_OK | Access::WRITE_OK).is_err()
     {
         warnings.push(format!("the user {who} may not use {}: start the container with --group-add {}", socket.display(), metadata.gid()));
-    }
-    let first_free = fs::read_to_string(FIRST_FREE_PORT).ok().and_then(|text| text.trim().parse::<u32>().ok()).unwrap_or(1024);
-    let may_listen = capabilities(None).is_ok_and(|own| own.effective.contains(CapabilitySet::NET_BIND_SERVICE));
-    if !may_listen && first_free > DNS_PORT {
-        let ways = "--sysctl net.ipv4.ip_unprivileged_port_start=53, or the agent with -dns-port=8600";
-        warnings.push(format!("the user {who} may not answer DNS on port {DNS_PORT}: start the container with {ways}"));
     }
     warnings
 }

@@ -28,6 +28,13 @@ pub(super) fn find() -> Result<IpAddr, String> {
     })
 }
 
+/// Whether this container shares the host's network. A network of its own has neither bridges nor hardware.
+pub(super) fn is_host_network() -> bool {
+    let mut interfaces = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
+    interfaces.any(|interface| ["bridge", "device"].iter().any(|mark| interface.path().join(mark).exists()))
+        || own_addresses().iter().any(|(interface, _)| interface == INTERFACE)
+}
+
 /// All interfaces' names and addresses.
 pub(super) fn own_addresses() -> Vec<(String, IpAddr)> {
     let all = get_if_addrs().unwrap_or_default();

@@ -1,32 +1,25 @@
-//! `docker entrypoint`: what Muster's image runs first.
+//! `docker entrypoint`: what Muster's image runs first. It also stands in for the start script of Consul's image.
 
 use super::account::{self, ContainerPaths};
-use super::image_defaults::{self, DATA_DIR};
-use super::{init, resolvers, run_line};
-use crate::cli::agent;
-use crate::cli::args::{Args, FlagSpec};
+use super::launch::{self, AgentForm};
+use super::{init, run_line, variables};
+use crate::cli::args::FlagSpec;
 use crate::cli::call::Invocation;
+use crate::cli::client::CommandEnvironment;
 use crate::cli::help::{self, HelpTopic};
 use crate::cli::program::ProgramName;
+use crate::cli::registrator;
 use crate::cli::report::{CommandResult, Report};
-use crate::cli::supervise::say;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
-use std::path::{Path, PathBuf};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::process::Command;
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] = &[];
 
-/// The agent loads this directory if it exists.
-const CONFIG_DIR: &str = "/config";
-
-/// The environment variable that passes the image's defaults to the agent.
-const DEFAULTS: &str = "MUSTER_IMAGE_CONFIG";
-
-/// Environment variables with configuration that overrides the files.
-const LOCAL: [&str; 2] = ["CONSUL_LOCAL_CONFIG", "MUSTER_LOCAL_CONFIG"];
-
-/// The Docker socket's path if `DOCKER_HOST` is not set.
-const SOCKET: &str = "/var/run/docker.sock";
+/// The name of the start script in Consul's image. Here it is a link to this program.
+const SCRIPT: &str = "docker-entrypoint.sh";
 
 /// What a container's arguments ask for.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,19 +27,28 @@ enum ContainerTask {
     /// `cmd:run`, with its words.
     PrintRunLine(Vec<String>),
     /// An agent with these arguments.
-    Agent(Vec<String>),
-    /// Another command, as it was typed.
-    Command(Vec<String>),
+    Agent(AgentForm, Vec<String>),
+    /// Another of our commands.
+    Command(ProgramName, Vec<String>),
+    /// Another program, such as `sh`, with its arguments.
+    Program(String, Vec<String>),
 }
 
 impl ContainerTask {
     fn of(words: &[String]) -> ContainerTask {
-        let asks_version = matches!(words, [only] if matches!(only.as_str(), "-v" | "-version" | "--version"));
-        match words.split_first() {
-            Some((first, rest)) if first == "cmd:run" => ContainerTask::PrintRunLine(rest.to_vec()),
-            Some((first, rest)) if first == "agent" => ContainerTask::Agent(rest.to_vec()),
-            Some((first, _)) if asks_version || is_command(first) => ContainerTask::Command(words.to_vec()),
-            _ => ContainerTask::Agent(words.to_vec()),
+        let Some((first, rest)) = words.split_first() else { return ContainerTask::Agent(AgentForm::Bare, Vec::new()) };
+        let is_ours = Path::new(first).file_name().is_some_and(|name| name == "consul" || name == "muster");
+        let asks_version = rest.is_empty() && matches!(first.as_str(), "-v" | "-version" | "--version");
+        match (first.as_str(), rest.split_first()) {
+            ("cmd:run", _) => ContainerTask::PrintRunLine(rest.to_vec()),
+            ("agent", _) => ContainerTask::Agent(AgentForm::Agent, rest.to_vec()),
+            (_, Some((second, args))) if is_ours && second == "agent" => {
+                ContainerTask::Agent(AgentForm::Program { by_path: first.contains('/') }, args.to_vec())
+            }
+            _ if is_ours => ContainerTask::Command(ProgramName::of(first.as_ref()), rest.to_vec()),
+            _ if asks_version || is_command(first) => ContainerTask::Command(ProgramName::Muster, words.to_vec()),
+            _ if first.starts_with('-') => ContainerTask::Agent(AgentForm::Flags, words.to_vec()),
+            _ => ContainerTask::Program(first.clone(), rest.to_vec()),
         }
     }
 }
@@ -60,83 +62,73 @@ fn is_command(word: &str) -> bool {
     is_known && !word.starts_with('-')
 }
 
-/// The arguments of `muster agent`. The image's defaults come first, so that everything else overrides them.
-fn agent_words(args: Vec<String>, given: &Args, has_config_dir: bool) -> Vec<String> {
-    let mut words = vec!["agent".to_owned(), format!("-config-env={DEFAULTS}")];
-    if has_config_dir && !given.values("config-dir").any(|dir| Path::new(dir) == Path::new(CONFIG_DIR)) {
-        words.push(format!("-config-dir={CONFIG_DIR}"));
-    }
-    words.extend(LOCAL.map(|name| format!("-config-env={name}")));
-    words.extend(args);
-    words
+/// The command line that `args` stand for: this command's, if the program was started as Consul's start script.
+pub(in crate::cli) fn arguments(args: &[String]) -> Vec<String> {
+    let is_script = std::env::args_os().next().is_some_and(|own| Path::new(&own).ends_with(SCRIPT));
+    let prefix = ["docker", "entrypoint", "--"].into_iter().filter(|_| is_script).map(str::to_owned);
+    prefix.chain(args.iter().cloned()).collect()
 }
 
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
-    let (words, variables) = match ContainerTask::of(&call.args.words) {
+    let command = match ContainerTask::of(&call.args.words) {
         ContainerTask::PrintRunLine(words) => return Ok(run_line::report(&words, None, call.env)),
-        ContainerTask::Command(words) => {
-            // `registrator` is long-running, like an agent.
-            if words.first().is_some_and(|name| name == "registrator") {
-                settle(call, None);
-            }
-            (words, Vec::new())
-        }
-        ContainerTask::Agent(args) => {
-            // The agent itself reports invalid flags.
-            let given = Args::parse(&args, &agent::flags()).unwrap_or_default();
-            let is_dev = given.is_on("dev");
-            let dir = given.value("data-dir").or(Some(DATA_DIR).filter(|_| !is_dev)).map(PathBuf::from);
-            settle(call, dir);
-            let defaults = image_defaults::configuration(&resolvers::for_agent(), is_dev);
-            (agent_words(args, &given, Path::new(CONFIG_DIR).is_dir()), vec![(DEFAULTS, defaults)])
+        ContainerTask::Agent(form, args) => launch::prepare(form, args, call.env).map_err(|why| format!("==> {why}"))?,
+        ContainerTask::Command(name, words) => own_command(name, &words, call.env)?,
+        ContainerTask::Program(program, args) => {
+            variables::write_local_config(call.env)?;
+            let mut command = Command::new(program);
+            command.args(args);
+            command
         }
     };
-    let end = Tokio::block_on(async { init::run(&words, &variables).await })
-        .map_err(|e| format!("Error starting muster {}: {e}", words.join(" ")))?;
+    let program = command.get_program().display().to_string();
+    let end = Tokio::block_on(async { init::run(command).await }).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => format!(
+            "==> {program:?} is neither a command of Muster nor a program in this image. For sh, curl or wget, build the image on a \
+             base that has them: BASE=IMAGE scripts/image"
+        ),
+        _ => format!("==> cannot start {program}: {error}"),
+    })?;
     Ok(Report { code: end.exit_code(), ..Report::default() })
 }
 
-fn settle(call: &Invocation<'_>, dir: Option<PathBuf>) {
-    let host = call.env.var("DOCKER_HOST");
-    let socket = host.as_deref().and_then(|host| host.strip_prefix("unix://")).unwrap_or(SOCKET);
-    account::settle(&ContainerPaths { dir, socket: Some(socket.into()) }).iter().for_each(|actual| say(format!("==> {actual}")));
+fn own_command(name: ProgramName, words: &[String], env: &dyn CommandEnvironment) -> Result<Command, String> {
+    // `registrator` is long-running, like an agent. Other commands stay root, so that they can write to mounts.
+    if words.first().is_some_and(|name| name == "registrator") {
+        account::settle(&ContainerPaths { socket: registrator::socket(env).ok(), ..ContainerPaths::default() }, env)?;
+    } else if env.var(account::UID).is_some() {
+        account::settle(&ContainerPaths::default(), env)?;
+    }
+    Ok(init::own(name, words))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Args, ContainerTask, agent, agent_words};
+    use super::{AgentForm, ContainerTask, ProgramName};
 
     fn words(line: &str) -> Vec<String> {
         line.split_whitespace().map(str::to_owned).collect()
     }
 
     #[test]
-    fn what_is_no_command_is_arguments_of_an_agent() {
+    fn arguments_name_an_agent_a_command_or_a_program() {
+        let command = |line| ContainerTask::Command(ProgramName::Muster, words(line));
         for (line, task) in [
-            ("", ContainerTask::Agent(vec![])),
-            ("-server -join a", ContainerTask::Agent(words("-server -join a"))),
-            ("agent -dev", ContainerTask::Agent(words("-dev"))),
-            ("-help", ContainerTask::Agent(words("-help"))),
-            ("bash", ContainerTask::Agent(words("bash"))),
+            ("", ContainerTask::Agent(AgentForm::Bare, vec![])),
+            ("-server -join a", ContainerTask::Agent(AgentForm::Flags, words("-server -join a"))),
+            ("-help", ContainerTask::Agent(AgentForm::Flags, words("-help"))),
+            ("agent -dev", ContainerTask::Agent(AgentForm::Agent, words("-dev"))),
+            ("consul agent -dev", ContainerTask::Agent(AgentForm::Program { by_path: false }, words("-dev"))),
+            ("/bin/consul agent", ContainerTask::Agent(AgentForm::Program { by_path: true }, vec![])),
+            ("consul version", ContainerTask::Command(ProgramName::Consul, words("version"))),
+            ("sh -c consul", ContainerTask::Program("sh".to_owned(), words("-c consul"))),
             ("cmd:run 10.0.0.1 -d", ContainerTask::PrintRunLine(words("10.0.0.1 -d"))),
-            ("members -detailed", ContainerTask::Command(words("members -detailed"))),
-            ("kv get a", ContainerTask::Command(words("kv get a"))),
-            ("help", ContainerTask::Command(words("help"))),
-            ("-version", ContainerTask::Command(words("-version"))),
+            ("members -detailed", command("members -detailed")),
+            ("muster kv get a", command("kv get a")),
+            ("help", command("help")),
+            ("-version", command("-version")),
         ] {
             assert_eq!(ContainerTask::of(&words(line)), task, "{line}");
         }
-    }
-
-    #[test]
-    fn flags_come_last_and_a_directory_is_read_once() {
-        let actual = |line: &str, is_there: bool| {
-            let given = Args::parse(&words(line), &agent::flags()).unwrap();
-            agent_words(words(line), &given, is_there).join(" ")
-        };
-        let (first, last) = ("agent -config-env=MUSTER_IMAGE_CONFIG", "-config-env=CONSUL_LOCAL_CONFIG -config-env=MUSTER_LOCAL_CONFIG");
-        assert_eq!(actual("-dev", true), format!("{first} -config-dir=/config {last} -dev"));
-        assert_eq!(actual("-dev", false), format!("{first} {last} -dev"));
-        assert_eq!(actual("-config-dir /config/", true), format!("{first} {last} -config-dir /config/"));
     }
 }

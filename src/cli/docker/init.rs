@@ -2,8 +2,9 @@
 //!
 //! The agent cannot do this itself: reaping all children would steal the exit codes of script checks.
 
+use crate::cli::program::ProgramName;
 use crate::cli::supervise::{ChildExit, Notices, RemainingChildren, SignalNotice, reap};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use rustix::termios::tcsetpgrp;
 use std::io::{self, IsTerminal};
 use std::os::unix::process::CommandExt;
@@ -13,15 +14,24 @@ use tokio::signal::unix::{SignalKind, signal};
 /// This program, whatever its file is called.
 const OWN: &str = "/proc/self/exe";
 
-/// Runs `muster` with these arguments and variables until it exits.
+/// This program under a name, with these arguments.
+pub(super) fn own(name: ProgramName, args: &[String]) -> Command {
+    let mut command = Command::new(OWN);
+    command.arg0(name.to_string()).args(args);
+    command
+}
+
+/// Runs a command until it exits.
 ///
 /// # Errors
 /// It cannot be started.
-pub(super) async fn run(args: &[String], variables: &[(&str, String)]) -> io::Result<ChildExit> {
+pub(super) async fn run(mut command: Command) -> io::Result<ChildExit> {
     let mut notices = Notices::take()?;
     let mut ended = signal(SignalKind::child())?;
-    let mut command = Command::new(OWN);
-    command.arg0("muster").args(args).envs(variables.iter().map(|(name, value)| (*name, value)));
+    // `sh -c` does not pass signals on, so another program gets them with its whole group.
+    let send = if command.get_program() == OWN { kill_process } else { kill_process_group };
+    // The child has not been reaped yet, so its PID is still valid.
+    let pass = |child, signal| send(child, signal).unwrap_or_default();
     // Use a separate process group. Otherwise ^C reaches both of us, and the forwarded second signal would force an
     // immediate exit.
     let child = command.process_group(0).spawn()?;
@@ -45,9 +55,4 @@ pub(super) async fn run(args: &[String], variables: &[(&str, String)]) -> io::Re
             }),
         }
     }
-}
-
-/// The child has not been reaped yet, so its PID is still valid.
-fn pass(child: Pid, signal: Signal) {
-    let _ = kill_process(child, signal);
 }

@@ -54,21 +54,24 @@ fn line(words: &[String], bridge: impl FnOnce() -> Result<IpAddr, String>, env: 
     let ports = PORTS.iter().filter(|port| is_legacy || **port != LEGACY_PORT).map(|port| published(placement.advertise, port));
     let ports = ports.chain(["53:53", "53:53/udp"].map(|port| published(bridge, port)));
     let mut rest: Vec<String> = ports.flat_map(|port| ["-p".to_owned(), port]).collect();
+    // Docker refuses a restart policy beside `--rm`.
+    if !arguments.iter().any(|word| matches!(word.split('=').next(), Some("--rm" | "--restart"))) {
+        rest.push("--restart=unless-stopped".to_owned());
+    }
     rest.extend(arguments.iter().cloned());
     rest.push(env.var("MUSTER_IMAGE").unwrap_or_else(|| "muster".to_owned()));
-    if !placement.is_client {
-        rest.push("-server".to_owned());
-    }
+    // A client agent leaves when it stops. Without `-rejoin` it would then forget all members but JOIN.
+    rest.push(if placement.is_client { "-rejoin" } else { "-server" }.to_owned());
     rest.extend(["-advertise".to_owned(), placement.advertise.to_string()]);
     rest.extend(match placement.join {
-        Some(join) => ["-join".to_owned(), join],
+        Some(join) => ["-retry-join".to_owned(), join],
         None => ["-bootstrap-expect".to_owned(), servers(env)?],
     });
     let quoted = rest.iter().map(|word| {
         quote::for_eval(word).ok_or_else(|| format!("{word:?} has a tab or the end of a line in it, which the shell would lose"))
     });
-    // `$HOSTNAME` is left for the host's shell to expand.
-    Ok(format!("eval docker run --name consul -h $HOSTNAME {}", quoted.collect::<Result<Vec<_>, _>>()?.join(" ")))
+    // The name is left for the host's shell to expand. Not every shell sets `HOSTNAME`.
+    Ok(format!("eval docker run --name consul -h ${{HOSTNAME:-$(uname -n)}} {}", quoted.collect::<Result<Vec<_>, _>>()?.join(" ")))
 }
 
 fn servers(env: &dyn CommandEnvironment) -> Result<String, String> {

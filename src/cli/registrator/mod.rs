@@ -60,7 +60,12 @@ fn plan(call: &Invocation<'_>) -> Result<RegistratorPlan, String> {
     };
     let mut args = call.args.clone();
     args.flags.extend(address(uri)?.map(|address| ("http-addr", address)));
+    // Registrator's names for the client certificate.
+    for (flag, variable) in [("client-cert", "CONSUL_TLSCERT"), ("client-key", "CONSUL_TLSKEY")] {
+        args.flags.extend(call.env.var(variable).map(|file| (flag, file)));
+    }
     let client = super::client::Client::new(&args, call.env)?;
+    super::docker::health::watch_agent_at(client.endpoint());
     let attempts = number(&args, "retry-attempts")?.unwrap_or(-1);
     let ttl = (number(&args, "ttl")?, number(&args, "ttl-refresh")?);
     if matches!(ttl, (Some(ttl), Some(refresh)) if ttl <= refresh) {
@@ -81,14 +86,15 @@ fn address(uri: &str) -> Result<Option<String>, String> {
     match uri.split_once("://") {
         Some(("consul", address)) => Ok(Some(address.trim_end_matches('/').to_owned()).filter(|address| !address.is_empty())),
         Some(("consul-unix", path)) => Ok(Some(format!("unix://{path}"))),
-        Some(("consul-tls", _)) => Err("consul-tls:// is not spoken by this version: use consul://HOST:PORT".to_owned()),
-        Some(_) | None => {
-            Err(format!("{uri:?} must be consul://HOST:PORT: services are registered with an agent that speaks Consul's API"))
-        }
+        Some(("consul-tls", address)) => Ok(Some(format!("https://{}", address.trim_end_matches('/')))),
+        Some(_) | None => Err(format!(
+            "{uri:?} must be consul://HOST:PORT, consul-tls://HOST:PORT or consul-unix://PATH: services are registered with an agent that speaks Consul's API"
+        )),
     }
 }
 
-fn socket(env: &dyn CommandEnvironment) -> Result<PathBuf, String> {
+/// The engine's socket.
+pub(super) fn socket(env: &dyn CommandEnvironment) -> Result<PathBuf, String> {
     match env.var("DOCKER_HOST") {
         // Where registrator's image looks for it.
         None if PathBuf::from("/tmp/docker.sock").exists() => Ok("/tmp/docker.sock".into()),
@@ -180,7 +186,8 @@ mod tests {
         assert_eq!(address("consul://10.0.0.1:8500/"), Ok(Some("10.0.0.1:8500".to_owned())));
         assert_eq!(address("consul://"), Ok(None));
         assert_eq!(address("consul-unix:///run/http.sock"), Ok(Some("unix:///run/http.sock".to_owned())));
-        for uri in ["etcd://10.0.0.1:2379/services", "consul-tls://x", "10.0.0.1:8500", ""] {
+        assert_eq!(address("consul-tls://a:8501/"), Ok(Some("https://a:8501".to_owned())));
+        for uri in ["etcd://10.0.0.1:2379/services", "10.0.0.1:8500", ""] {
             assert!(address(uri).is_err_and(|why| why.contains("consul://HOST:PORT")), "{uri}");
         }
     }

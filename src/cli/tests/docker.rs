@@ -6,19 +6,25 @@ use super::{Fake, out};
 fn published(address: &str) -> String {
     let ports = ["8300:8300", "8301:8301", "8301:8301/udp", "8302:8302", "8302:8302/udp", "8500:8500"];
     let ports: String = ports.iter().map(|port| format!("-p {address}:{port} ")).collect();
-    format!("eval docker run --name consul -h $HOSTNAME {ports}-p 172.17.0.1:53:53 -p 172.17.0.1:53:53/udp")
+    format!("eval docker run --name consul -h ${{HOSTNAME:-$(uname -n)}} {ports}-p 172.17.0.1:53:53 -p 172.17.0.1:53:53/udp")
 }
 
 #[test]
 fn a_line_starts_an_agent_where_it_was_placed() {
     let fake = Fake::default();
     let line = |line: &str| out(&fake.line(&format!("docker run-line -bridge=172.17.0.1 {line}")));
-    assert_eq!(line("10.0.1.1 -d"), published("10.0.1.1") + " -d muster -server -advertise 10.0.1.1 -bootstrap-expect 3\n");
+    assert_eq!(
+        line("10.0.1.1 -d"),
+        published("10.0.1.1") + " --restart=unless-stopped -d muster -server -advertise 10.0.1.1 -bootstrap-expect 3\n"
+    );
     assert_eq!(
         line("10.0.1.2::10.0.1.1 -d -v /mnt:/data"),
-        published("10.0.1.2") + " -d -v /mnt:/data muster -server -advertise 10.0.1.2 -join 10.0.1.1\n"
+        published("10.0.1.2") + " --restart=unless-stopped -d -v /mnt:/data muster -server -advertise 10.0.1.2 -retry-join 10.0.1.1\n"
     );
-    assert_eq!(line("10.0.1.3::10.0.1.1::client"), published("10.0.1.3") + " muster -advertise 10.0.1.3 -join 10.0.1.1\n");
+    for own in ["--rm", "--restart=always", "--restart no"] {
+        let expected = format!("{} {own} muster -rejoin -advertise 10.0.1.3 -retry-join 10.0.1.1\n", published("10.0.1.3"));
+        assert_eq!(line(&format!("10.0.1.3::10.0.1.1::client {own}")), expected);
+    }
 }
 
 #[test]
@@ -49,9 +55,10 @@ fn a_wrong_line_is_not_printed() {
 #[test]
 fn the_daemon_is_told_of_the_bridge_first() {
     let fake = Fake::default();
-    let options = out(&fake.line("docker dns-setup -bridge=172.17.0.1"));
-    assert!(options.starts_with("--dns 172.17.0.1 ") && options.ends_with("--dns-search service.consul\n"), "{options}");
-    let file = out(&fake.line("docker dns-setup -bridge=172.17.0.1 -format=json -domain=corp."));
+    let options = String::from_utf8(fake.line("docker dns-setup -bridge=172.17.0.1 -resolver=10.0.0.2").out).unwrap();
+    assert!(options.starts_with("--dns 172.17.0.1 --dns 10.0.0.2 --dns-search service.consul"), "{options}");
+    assert_eq!(fake.line("docker dns-setup -bridge=172.17.0.1 -resolver=127.0.0.1").code, 1);
+    let file = out(&fake.line("docker dns-setup -bridge=172.17.0.1 -resolver=10.0.0.2 -format=json -domain=corp."));
     let file: serde_json::Value = serde_json::from_str(&file).unwrap();
     assert_eq!((file["dns"][0].as_str(), file["dns-search"][0].as_str()), (Some("172.17.0.1"), Some("service.corp")));
     for line in ["-bridge=x", "-bridge=172.17.0.1 -domain=a..b", "-bridge=172.17.0.1 -format=xml", "-bridge=172.17.0.1 x"] {
