@@ -191,6 +191,23 @@ fn the_demo_shows_it_all() {
     }
 }
 
+#[test]
+fn dns_setup_keeps_search_domains_and_warns_of_a_resolver_on_loopback() {
+    if !has_namespaces() {
+        return;
+    }
+    let site = Site::new("dns-setup");
+    fs::write(site.folder.join("resolv.conf"), "nameserver 127.0.0.1\nsearch corp.example\n").expect("written");
+    let script = r#"mkdir empty && mount --bind resolv.conf /etc/resolv.conf &&
+        for dir in /etc/docker /run/systemd/resolve; do [ ! -d $dir ] || mount --bind empty $dir; done &&
+        "$0" docker dns-setup -bridge=172.17.0.1"#;
+    let mut shell = Command::new("unshare");
+    let output =
+        shell.args(["--mount", "sh", "-c", script, env!("CARGO_BIN_EXE_muster")]).current_dir(&site.folder).output().expect("runs");
+    assert_eq!(text(&output.stdout), "--dns 172.17.0.1 --dns-search service.consul --dns-search corp.example\n");
+    assert!(text(&output.stderr).contains("loopback"), "{}", text(&output.stderr));
+}
+
 /// The number of zombie processes in the container in which `inside` runs.
 fn zombies(inside: u32) -> usize {
     let namespace = |process: &Path| fs::read_link(process.join("ns/pid")).ok();

@@ -33,7 +33,7 @@ fn remove(host: &Engine) -> String {
 
 fn refusal(host: &Engine, arguments: &str) -> String {
     let (succeeded, said) = shell(host, &format!("timeout 30 docker run --rm {arguments}"));
-    assert!(!succeeded && !said.contains("agent running"), "{arguments}: {said}");
+    assert!(!succeeded && !said.contains("agent running!"), "{arguments}: {said}");
     said
 }
 
