@@ -1,6 +1,7 @@
 //! Responses of `/v1/agent/`: the agent itself, its host and the members it knows.
 
 use super::coordinate::CoordinateShape;
+use crate::filter::{Field, FieldType, FieldValue, Filterable};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -73,6 +74,40 @@ pub struct MemberShape {
     pub delegate_max: u8,
     /// The delegate protocol it speaks.
     pub delegate_cur: u8,
+}
+
+/// The fields of a member that a filter may name.
+pub const MEMBER_FIELDS: &[Field] = &[
+    Field::new("Name", FieldType::Text),
+    Field::new("Addr", FieldType::Text),
+    Field::new("Port", FieldType::Integer),
+    Field::new("Tags", FieldType::TextMap),
+    Field::new("Status", FieldType::Integer),
+    Field::new("ProtocolMin", FieldType::Integer),
+    Field::new("ProtocolMax", FieldType::Integer),
+    Field::new("ProtocolCur", FieldType::Integer),
+    Field::new("DelegateMin", FieldType::Integer),
+    Field::new("DelegateMax", FieldType::Integer),
+    Field::new("DelegateCur", FieldType::Integer),
+];
+
+impl Filterable for MemberShape {
+    fn field(&self, name: &str, predicate: &mut dyn FnMut(FieldValue<'_>) -> bool) -> bool {
+        predicate(match name {
+            "Name" => FieldValue::Text(&self.name),
+            "Addr" => FieldValue::Text(&self.addr),
+            "Port" => FieldValue::Integer(self.port.into()),
+            "Tags" => FieldValue::TextMap(&self.tags),
+            "Status" => FieldValue::Integer(self.status as i64),
+            "ProtocolMin" => FieldValue::Integer(self.protocol_min.into()),
+            "ProtocolMax" => FieldValue::Integer(self.protocol_max.into()),
+            "ProtocolCur" => FieldValue::Integer(self.protocol_cur.into()),
+            "DelegateMin" => FieldValue::Integer(self.delegate_min.into()),
+            "DelegateMax" => FieldValue::Integer(self.delegate_max.into()),
+            "DelegateCur" => FieldValue::Integer(self.delegate_cur.into()),
+            _ => FieldValue::Nothing,
+        })
+    }
 }
 
 /// A member's gossip status. Clients see the number.

@@ -116,6 +116,26 @@ pub fn datacenter(params: &Params<'_>) -> Option<String> {
     params.value("datacenter").or_else(|| params.value("dc")).map(str::to_owned)
 }
 
+/// Rejects a request for a peer, a sameness group or any partition but the default one, which local rows would answer
+/// wrongly. `header` is `X-Consul-Partition`.
+pub fn check_partition(params: &Params<'_>, header: Option<&str>) -> Result<(), ApiError> {
+    let refused = |place: &str, value: &str, feature: &str| {
+        let value = crate::model::quote(value);
+        Err(ApiError::bad_request(format!("Bad request: Invalid {place} with value {value} - {feature} not supported")))
+    };
+    let foreign = |partition: &&str| !partition.is_empty() && *partition != "default";
+    if let Some(peer) = params.value("peer") {
+        return refused("query parameter: \"peer\"", peer, "Cluster peering is");
+    }
+    if let Some(group) = params.value("sameness-group") {
+        return refused("query parameter: \"sameness-group\"", group, "Sameness groups are");
+    }
+    if let Some(partition) = params.value("partition").filter(foreign) {
+        return refused("query parameter: \"partition\"", partition, "Partitions are");
+    }
+    header.filter(foreign).map_or(Ok(()), |partition| refused("header: \"X-Consul-Partition\"", partition, "Partitions are"))
+}
+
 /// Rejects any namespace but the default one.
 pub fn check_namespace(params: &Params<'_>, header: Option<&str>) -> Result<(), ApiError> {
     let refused = |place: &str| ApiError::bad_request(format!("Bad request: Invalid {place} - Namespaces are a Consul Enterprise feature"));
@@ -131,7 +151,7 @@ pub fn check_namespace(params: &Params<'_>, header: Option<&str>) -> Result<(), 
 
 #[cfg(test)]
 mod tests {
-    use super::{CacheControl, ReadMode, ReadOptions, check_namespace};
+    use super::{CacheControl, ReadMode, ReadOptions, check_namespace, check_partition};
     use crate::api::ApiError;
     use crate::api::params::Params;
     use std::time::Duration;
@@ -178,6 +198,16 @@ mod tests {
         assert_eq!(check_namespace(&Params::parse("ns=default&ns="), Some("")), Ok(()));
         assert!(check_namespace(&Params::parse("ns=team"), None).unwrap_err().text.contains("\"ns\""));
         assert!(check_namespace(&Params::parse(""), Some("team")).is_err());
+    }
+
+    #[test]
+    fn peers_and_partitions_are_rejected_by_name() {
+        assert_eq!(check_partition(&Params::parse("partition=default&peer=&sameness-group="), Some("default")), Ok(()));
+        for name in ["peer", "partition", "sameness-group"] {
+            let error = check_partition(&Params::parse(&format!("{name}=other")), None).unwrap_err();
+            assert!(error.status == 400 && error.text.contains(&format!("\"{name}\" with value \"other\"")), "{error}");
+        }
+        assert!(check_partition(&Params::parse(""), Some("other")).is_err());
     }
 
     #[test]

@@ -212,7 +212,7 @@ pub(super) fn service(value: &DefinitionValue) -> Result<ServiceSpec, ApiError> 
     Ok(ServiceSpec {
         tags: fields.texts("Tags").map_err(unread)?,
         address: text("Address")?,
-        port: fields.int("Port").map_err(unread)?.unwrap_or(0),
+        port: bodies::service_port(&fields).map_err(unread)?,
         socket_path: text("SocketPath")?,
         tagged_addresses: addresses(&fields)?,
         meta: fields.text_map("Meta").map_err(unread)?,

@@ -6,7 +6,8 @@ use super::client::{QueryParams, decoded};
 use super::program::ProgramName;
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
-use crate::filter::{Field, FieldType, FieldValue, Filter, Filterable};
+use crate::api::agent::MEMBER_FIELDS;
+use crate::filter::{FieldValue, Filter, Filterable};
 use crate::model::{MemberTags, TagSelector};
 use regex::Regex;
 use serde::Deserialize;
@@ -21,21 +22,6 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("status", "regex", "List only members whose status matches, such as alive or 'failed|left'."),
     value("tag", "key=regex", "List only members with a matching tag. May be repeated."),
     switch("wan", "List the WAN pool: the servers of all datacenters."),
-];
-
-/// The fields available to `-filter`.
-const FIELDS: &[Field] = &[
-    Field::new("Name", FieldType::Text),
-    Field::new("Addr", FieldType::Text),
-    Field::new("Port", FieldType::Integer),
-    Field::new("Tags", FieldType::TextMap),
-    Field::new("Status", FieldType::Integer),
-    Field::new("ProtocolMin", FieldType::Integer),
-    Field::new("ProtocolMax", FieldType::Integer),
-    Field::new("ProtocolCur", FieldType::Integer),
-    Field::new("DelegateMin", FieldType::Integer),
-    Field::new("DelegateMax", FieldType::Integer),
-    Field::new("DelegateCur", FieldType::Integer),
 ];
 
 #[derive(Deserialize)]
@@ -99,8 +85,8 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 }
 
 fn filter(text: &str) -> Result<Filter, String> {
-    Filter::parse(text, FIELDS).map_err(|why| {
-        let fields: Vec<&str> = FIELDS.iter().map(|field| field.name).collect();
+    Filter::parse(text, MEMBER_FIELDS).map_err(|why| {
+        let fields: Vec<&str> = MEMBER_FIELDS.iter().map(|field| field.name).collect();
         format!("invalid value {text:?} for flag -filter: {why}\nA member has the fields {}", fields.join(", "))
     })
 }

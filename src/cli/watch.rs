@@ -9,6 +9,7 @@ use crate::config::WatchTarget;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
+    value("filter", "expression", "Watch only rows that match this filter (-type=services, nodes, service or checks)."),
     value("key", "key", "Key to watch (-type=key)."),
     value("name", "name", "Event to watch (-type=event).").or("all events"),
     FlagSpec { takes: FlagArity::Truth, ..switch("passingonly", "Watch only instances whose checks all pass (-type=service).") },
@@ -37,6 +38,9 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         return Err(format!("Type {kind} is not supported in the CLI tool"));
     }
     let target = WatchTarget::parse(kind, args.values("tag").map(str::to_owned).collect(), args.is_on("passingonly"), given)?;
+    if args.value("filter").is_some_and(|filter| !filter.is_empty()) && !["services", "nodes", "service", "checks"].contains(&kind) {
+        return Err(format!("-filter does not apply to -type={kind}, only to services, nodes, service and checks"));
+    }
     let mut watch = WatchLoop { call, client: call.client()?, target, last: LastEvent::default() };
     let first = watch.look(0)?;
     if args.words.is_empty() {
@@ -62,6 +66,7 @@ struct WatchedAnswer {
 impl WatchLoop<'_> {
     fn look(&self, after: u64) -> Result<WatchedAnswer, String> {
         let (place, query) = request(&self.target)?;
+        let query = query.with_some("filter", self.call.args.value("filter").filter(|filter| !filter.is_empty()));
         let query = query.with("pretty", "true").with_server_flags(&self.call.args);
         let query = if after > 0 { query.with("index", after).with("wait", WAIT) } else { query };
         let response = self.client.send("GET", &place, query, Vec::new())?;

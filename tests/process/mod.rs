@@ -19,6 +19,7 @@ mod garbage;
 mod hosts;
 mod identity;
 mod joining;
+mod later_consul;
 mod lifecycle;
 mod list_streams;
 mod load;

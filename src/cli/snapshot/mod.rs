@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "FILE",
         about: "Saves a snapshot of the cluster state to a file.",
         example: "backup.snap",
-        flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        flags: || [save::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(save::run),
     },
 ];

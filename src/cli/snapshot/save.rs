@@ -1,20 +1,29 @@
 //! `snapshot save`.
 
 use super::{check, open};
+use crate::cli::args::{FlagSpec, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::{Client, QueryParams, unexpected};
 use crate::cli::report::{CommandResult, Report};
 use crate::model::Index;
+use serde_json::Value;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+pub(super) const FLAGS: &[FlagSpec] =
+    &[value("append-filename", "list", "Add these to the file's name, before its extension: version, dc, node, status (comma-separated).")];
+
+/// What `-append-filename` can add, in the order in which it does.
+const NAME_PARTS: [&str; 4] = ["version", "dc", "node", "status"];
+
 /// Downloads a snapshot to a temporary file, verifies it and renames it, so that the file is complete even after a
 /// power loss.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
-    let file = call.args.only_word("FILE")?;
+    let given = call.args.only_word("FILE")?;
     let client = call.client()?;
+    let file = &with_name_parts(call, &client, given)?;
     let beside = format!("{file}.unverified");
     let fetched = fetch(&client, QueryParams::default().with_server_flags(&call.args), &beside);
     let placed = fetched.and_then(|index| {
@@ -23,6 +32,31 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     });
     let index = placed.inspect_err(|_| drop(fs::remove_file(&beside)))?;
     Ok(Report::line(format_args!("Saved and verified snapshot to index {index}")))
+}
+
+/// `file` with the parts that `-append-filename` asks for.
+fn with_name_parts(call: &Invocation<'_>, client: &Client<'_>, file: &str) -> Result<String, String> {
+    let wanted: Vec<&str> = call.args.values("append-filename").flat_map(|list| list.split(',')).filter(|part| !part.is_empty()).collect();
+    if let Some(unknown) = wanted.iter().find(|part| !NAME_PARTS.contains(part)) {
+        return Err(format!("invalid value {unknown:?} for flag -append-filename: must be one of {}", NAME_PARTS.join(", ")));
+    }
+    if wanted.is_empty() {
+        return Ok(file.to_owned());
+    }
+    let agent: Value = client.json("/v1/agent/self", QueryParams::default()).map_err(|e| format!("Error querying the agent: {e}"))?;
+    let configured = |key: &str| agent["Config"][key].as_str().unwrap_or_default();
+    let datacenter = call.args.value("datacenter").filter(|name| !name.is_empty()).unwrap_or(configured("Datacenter"));
+    let status = if agent["Stats"]["consul"]["leader"] == "true" { "leader" } else { "follower" };
+    let parts = NAME_PARTS.iter().zip([configured("Version"), datacenter, configured("NodeName"), status]);
+    let extension = Path::new(file).extension().map_or(0, |extension| extension.len() + 1);
+    let (stem, extension) = file.split_at_checked(file.len() - extension).unwrap_or((file, ""));
+    let mut name = stem.to_owned();
+    for (_, text) in parts.filter(|(part, _)| wanted.contains(*part)) {
+        name.push('-');
+        // A node's name must not choose the directory.
+        name.push_str(&text.replace('/', "_"));
+    }
+    Ok(name + extension)
 }
 
 /// Downloads to the file `beside`, verifies it, and returns the snapshot's index.

@@ -36,6 +36,9 @@ pub(super) static WEIGHTS: ObjectShape =
 pub(super) static ADDRESS: ObjectShape =
     ObjectShape { name: "ServiceAddress", fields: &[&[field("Address", "address"), field("Port", "port")]] };
 
+pub(super) static NAMED_PORT: ObjectShape =
+    ObjectShape { name: "ServicePort", fields: &[&[field("Name", "name"), field("Port", "port"), field("Default", "default")]] };
+
 pub(super) static CONNECT: ObjectShape = ObjectShape {
     name: "ServiceConnect",
     fields: &[&[field("Native", "native"), aliased("SidecarService", "sidecar_service", &["sidecar_service"])]],

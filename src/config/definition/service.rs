@@ -30,6 +30,26 @@ pub(super) fn names_ports(value: &DefinitionValue) -> bool {
     fields.is_ok_and(|fields| fields.given("Ports").is_some_and(|ports| !ports.is_blank()))
 }
 
+/// The port at which a service is published: `Port`, or else the default one of `Ports`.
+pub(crate) fn service_port(fields: &Fields<'_>) -> Result<i64, DefinitionError> {
+    let port = fields.int("Port")?.unwrap_or(0);
+    if port != 0 {
+        return Ok(port);
+    }
+    let (named, mut defaults) = (fields.objects("Ports")?, Vec::new());
+    for (value, path) in &named {
+        let entry = Fields::open(value, &field_names::NAMED_PORT, fields.dialect, path.clone())?;
+        if entry.switch("Default")? == Some(true) {
+            defaults.push(entry.int("Port")?.unwrap_or(0));
+        }
+    }
+    match defaults[..] {
+        [] if named.is_empty() => Ok(0),
+        [port] if port != 0 => Ok(port),
+        _ => Err(fields.broken("Ports", format!("Invalid Ports: exactly one must have Default and a Port; the defaults are {defaults:?}"))),
+    }
+}
+
 /// Reads the service without its checks. Errors follow Consul's order.
 fn spec(fields: &Fields<'_>) -> Result<ServiceSpec, DefinitionError> {
     let (id, name) = (fields.text("ID")?, fields.text("Name")?);
@@ -37,7 +57,7 @@ fn spec(fields: &Fields<'_>) -> Result<ServiceSpec, DefinitionError> {
         id: if id.is_empty() { name.clone() } else { id },
         tags: fields.texts("Tags")?,
         address: fields.text("Address")?,
-        port: fields.int("Port")?.unwrap_or(0),
+        port: service_port(fields)?,
         socket_path: fields.text("SocketPath")?,
         tagged_addresses: tagged_addresses(fields)?,
         meta: fields.text_map("Meta")?,

@@ -268,6 +268,16 @@ fn what_newer_clients_send_is_taken_and_has_no_effect() {
 }
 
 #[test]
+fn the_default_of_named_ports_is_the_port() {
+    let with = |ports: &str| service_from_json(format!(r#"{{"Name":"w","Ports":[{ports}]}}"#).as_bytes()).map(|read| read.spec.port);
+    assert_eq!(with(r#"{"Name":"metrics","Port":9100},{"Name":"http","Port":8080,"Default":true}"#).unwrap(), 8080);
+    assert_eq!(with("").unwrap(), 0);
+    for ports in [r#"{"Port":1}"#, r#"{"Default":true}"#, r#"{"Port":1,"Default":true},{"Port":2,"Default":true}"#] {
+        assert!(with(ports).unwrap_err().to_string().contains("exactly one must have Default"), "{ports}");
+    }
+}
+
+#[test]
 fn of_several_probes_consuls_first_is_taken() {
     let given = [
         ("HTTP", r#""HTTP":"http://x""#),

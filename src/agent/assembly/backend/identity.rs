@@ -57,11 +57,15 @@ impl<R: Runtime> Agent<R> {
         let port = |addr: Option<&SocketAddr>| addr.map_or(-1, |addr| i64::from(addr.port()));
         let tcp = |ip: IpAddr, port: u16| format!("tcp://{}", SocketAddr::new(ip, port));
         let wan_address = config.listen.serf_wan.map_or(String::new(), |wan| tcp(config.advertise_addr_wan, wan.port()));
-        let entries: [(&str, serde_json::Value); 19] = [
+        let dns: Vec<String> =
+            ["tcp", "udp"].iter().flat_map(|scheme| config.listen.dns.iter().map(move |address| format!("{scheme}://{address}"))).collect();
+        let entries: [(&str, serde_json::Value); 21] = [
             ("ACLsEnabled", self.router().access().is_enabled().into()),
             ("AdvertiseAddrLAN", config.advertise_addr.to_string().into()),
             ("AdvertiseAddrWAN", config.advertise_addr_wan.to_string().into()),
             ("BootstrapExpect", config.bootstrap_expect.into()),
+            ("ConnectEnabled", false.into()),
+            ("DNSAddrs", dns.into()),
             ("DNSPort", port(config.listen.dns.first()).into()),
             ("Datacenter", config.datacenter.as_str().into()),
             ("DevMode", config.dev.into()),

@@ -7,8 +7,11 @@ use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::agent::http::{Backend, LeaveTrace, PoolKind};
 use crate::api::ApiError;
+use crate::api::agent::MEMBER_FIELDS;
 use crate::api::monitor::{LogLevelShape, wanted_level};
 use crate::api::reload::ReloadReport;
+use crate::filter::Filter;
+use crate::logic::query::is_long;
 use crate::runtime::{Runtime, sleep};
 use futures_util::StreamExt;
 use hyper::StatusCode;
@@ -23,19 +26,31 @@ pub(super) async fn host<B: Backend>(call: &RequestContext<'_, B>) -> Result<Htt
     Ok(reply::json(call.layout, &call.backend.host().await?))
 }
 
-pub(super) async fn members<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn members<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+    call.check_namespace()?;
     let pool = pool_by_value(call);
-    match (pool, call.params.value("segment")) {
+    match (pool, call.params.value("segment").filter(|segment| *segment != "_all")) {
         (PoolKind::Wan, Some(_)) => return Err(ApiError::bad_request("Cannot provide a segment with wan=true")),
-        (PoolKind::Lan, Some(segment)) if segment != "_all" => {
-            return Err(ApiError::internal("Network segments are not supported in this version of Consul"));
-        }
-        (PoolKind::Lan | PoolKind::Wan, _) => {}
+        (PoolKind::Lan, Some(_)) => return Err(ApiError::internal("Network segments are not supported in this version of Consul")),
+        (_, None) => {}
     }
+    let expression = call.params.value("filter");
+    let filter = expression.map(|text| Filter::parse(text, MEMBER_FIELDS)).transpose();
+    let filter = filter.map_err(|error| ApiError::internal(error.to_string()))?;
     let (rights, members) = (call.rights().await?, call.backend.members(pool).await?);
-    let Some(members) = members else { return Ok(reply::json(call.layout, &())) };
-    let visible: Vec<_> = members.iter().filter(|member| rights.allows(Resource::Node.read(), &member.name)).collect();
-    Ok(partly(reply::json(call.layout, &visible), &rights, visible.len(), members.len()))
+    let Some(mut members) = members else { return Ok(reply::json(call.layout, &())) };
+    let all = members.len();
+    members.retain(|member| rights.allows(Resource::Node.read(), &member.name));
+    let visible = members.len();
+    if let Some(filter) = filter {
+        let is_slow = expression.is_some_and(|text| text.contains("matches"));
+        let matching = call.documents.threads.filter::<R, _>(is_slow, is_long(visible), move || {
+            members.retain(|member| filter.takes(member));
+            members
+        });
+        members = matching.await.map_err(ApiError::internal)?;
+    }
+    Ok(partly(reply::json(call.layout, &members), &rights, visible, all))
 }
 
 /// Streams the log until the client disconnects or its token loses the permission.

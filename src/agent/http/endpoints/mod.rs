@@ -44,7 +44,7 @@ use crate::api::ApiError;
 use crate::api::json::Layout;
 use crate::api::limit::BodyLimit;
 use crate::api::params::Params;
-use crate::api::read::{CacheControl, check_namespace};
+use crate::api::read::{CacheControl, check_namespace, check_partition};
 use crate::logic::query::{Query, ReadOptions};
 use crate::model::{CheckStatus, Datacenter, Requester};
 use crate::runtime::{Runtime, sleep};
@@ -119,7 +119,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::StatusLeader => status::leader(call).await,
         Endpoint::StatusPeers => status::peers(call).await,
         Endpoint::AgentSelf => agent::itself(call).await,
-        Endpoint::AgentMembers => agent::members(call).await,
+        Endpoint::AgentMembers => agent::members::<R, B>(call).await,
         Endpoint::AgentTags => member_tags::answer::<R, B>(call, body).await,
         Endpoint::AgentHost => agent::host(call).await,
         Endpoint::AgentVersion => Ok(reply::json(call.layout, &call.backend.version())),
@@ -196,8 +196,9 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     fn check_namespace(&self) -> Result<(), ApiError> {
-        let header = self.headers.get("x-consul-namespace").and_then(|value| value.to_str().ok());
-        check_namespace(self.params, header)
+        let header = |name| self.headers.get(name).and_then(|value| value.to_str().ok());
+        check_namespace(self.params, header("x-consul-namespace"))?;
+        check_partition(self.params, header("x-consul-partition"))
     }
 
     /// The client's address: from the first forwarding proxy, or else the connection's.

@@ -26,7 +26,8 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestConte
     if names_ports(&body) {
         tracing::warn!(
             service = definition.spec.id,
-            "Ports has no effect: the service is found at its Port; register one service for each port"
+            port = definition.spec.port,
+            "only one of Ports is published; register one service for each port"
         );
     }
     definition.token = own_token(call);

@@ -178,6 +178,11 @@ fn the_agent_is_asked_to_join_leave_and_let_go() {
         assert_eq!(served.get("/v1/agent/members?wan=false").await.text(), "null");
         assert_eq!(served.get("/v1/agent/members?wan=1&segment=a").await.status, 400);
         assert_eq!(served.get("/v1/agent/members?segment=_all").await.status, 200);
+        assert_eq!(served.get("/v1/agent/members?segment=_all&wan=1").await.status, 200);
+        let named = |name: &str| format!("/v1/agent/members?filter=Name=={name}+and+Port==8301+and+Status==1");
+        assert!(served.get(&named("n1")).await.text().starts_with(r#"[{"Name":"n1""#));
+        assert_eq!(served.get(&named("n2")).await.text(), "[]");
+        assert!(served.get("/v1/agent/members?filter=Nmae==n1").await.text().contains("Nmae"));
         assert_eq!(served.get("/v1/agent/members?segment=a").await.status, 500);
         assert_eq!(served.get("/v1/agent/version").await.text(), r#"{"SHA":"abc","BuildDate":"","HumanVersion":"1","FIPS":""}"#);
         assert!(served.get("/v1/agent/host").await.text().contains(r#""CollectionTime":1,"Errors":null"#));
