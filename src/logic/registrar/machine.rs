@@ -336,7 +336,7 @@ impl Registrar {
         self.known.iter().filter(|(_, container)| uses_it(container)).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Derives the services of these containers anew.
+    /// Recomputes the services of these containers.
     fn derive(&mut self, changed: Vec<String>) {
         for id in changed {
             let Some(facts) = self.known.get(&id).and_then(|container| container.facts.as_ref()) else { continue };
