@@ -1,16 +1,19 @@
 //! JSON encoding of catalog nodes and service instances.
 
 use super::document::Document;
-use crate::model::{Datacenter, Mesh, TagAuthority};
+use super::json::{Layout, to_vec};
+use crate::model::{Datacenter, Mesh, StoredMeta, TagAuthority, field_key};
 use crate::state::nodes::Node;
 use crate::state::services::{Service, TaggedAddress};
+use serde::Serialize;
 use std::sync::Arc;
 
-/// Writes a node, as `/v1/catalog/nodes` lists it. Empty maps are `null`, as for nodes registered externally.
+/// Writes a node, as `/v1/catalog/nodes` lists it.
 pub fn write_node(to: &mut Document, node: &Node, datacenter: &Datacenter) {
     write_node_fields(to, node, datacenter);
     to.raw(",\"Meta\":");
-    to.map_or_null(&node.spec.meta);
+    write_meta(to, &node.spec.meta);
+    write_optional(to, ",\"Locality\":", node.spec.meta.locality());
     write_indexes(to, node.create_index, node.modify_index);
 }
 
@@ -25,7 +28,25 @@ fn write_node_fields(to: &mut Document, node: &Node, datacenter: &Datacenter) {
     to.raw(",\"Datacenter\":");
     to.text(datacenter.as_str());
     to.raw(",\"TaggedAddresses\":");
-    to.map_or_null(&node.spec.tagged_addresses);
+    write_node_addresses(to, node);
+}
+
+pub(super) fn write_node_addresses(to: &mut Document, node: &Node) {
+    match node.spec.tagged_addresses.is_empty() && node.spec.meta.contains_key(field_key::EMPTY_ADDRESSES) {
+        true => to.raw("{}"),
+        false => to.map_or_null(&node.spec.tagged_addresses),
+    }
+}
+
+pub(super) fn write_meta(to: &mut Document, meta: &impl StoredMeta) {
+    if meta.is_null() { to.raw("null") } else { to.object(meta.user_pairs(), Document::text) }
+}
+
+fn write_optional(to: &mut Document, name: &str, value: Option<impl Serialize>) {
+    if let Some(value) = value {
+        to.raw(name);
+        to.raw(&String::from_utf8_lossy(&to_vec(Layout::Compact, &value)));
+    }
 }
 
 /// The fields every row ends with.
@@ -72,14 +93,12 @@ pub fn write_service(to: &mut Document, service: &Service, blank: EmptyList) {
     to.text(service.address());
     write_tagged_addresses(to, ",\"TaggedAddresses\":", service.tagged_addresses());
     to.raw(",\"Meta\":");
-    match service.meta().is_empty() {
-        true => to.raw("null"),
-        false => to.pairs(service.meta()),
-    }
+    write_meta(to, service.meta());
     if service.port() != 0 {
         to.raw(",\"Port\":");
         to.number(service.port());
     }
+    write_optional(to, ",\"Ports\":", service.meta().ports());
     if !service.socket_path().is_empty() {
         to.raw(",\"SocketPath\":");
         to.text(service.socket_path());
@@ -88,6 +107,7 @@ pub fn write_service(to: &mut Document, service: &Service, blank: EmptyList) {
     write_weights(to, service);
     to.raw(",\"EnableTagOverride\":");
     to.truth(service.tag_authority() == TagAuthority::Catalog);
+    write_optional(to, ",\"Locality\":", service.meta().locality());
     to.raw(",\"Proxy\":");
     write_proxy(to, service.mesh());
     to.raw(",\"Connect\":");
@@ -134,7 +154,7 @@ fn write_connect(to: &mut Document, mesh: Option<&Mesh>) {
 pub fn write_catalog_service(to: &mut Document, node: &Node, service: &Service, datacenter: &Datacenter) {
     write_node_fields(to, node, datacenter);
     to.raw(",\"NodeMeta\":");
-    to.map_or_null(&node.spec.meta);
+    write_meta(to, &node.spec.meta);
     to.raw(",\"ServiceKind\":");
     to.text(service.mesh().map_or("", |mesh| &mesh.kind));
     to.raw(",\"ServiceID\":");
@@ -149,9 +169,11 @@ pub fn write_catalog_service(to: &mut Document, node: &Node, service: &Service, 
     to.raw(",\"ServiceWeights\":");
     write_weights(to, service);
     to.raw(",\"ServiceMeta\":");
-    to.pairs(service.meta());
+    to.object(service.meta().user_pairs(), Document::text);
     to.raw(",\"ServicePort\":");
     to.number(service.port());
+    write_optional(to, ",\"ServicePorts\":", service.meta().ports());
+    write_optional(to, ",\"ServiceLocality\":", service.meta().locality());
     to.raw(",\"ServiceSocketPath\":");
     to.text(service.socket_path());
     to.raw(",\"ServiceEnableTagOverride\":");

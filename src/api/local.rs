@@ -1,7 +1,7 @@
 //! JSON encoding of the agent's local services and their health.
 
 use super::ApiError;
-use crate::model::{CheckStatus, Datacenter, ServiceSpec, quote};
+use crate::model::{CheckStatus, Datacenter, NamedPort, RegionAndZone, ServiceSpec, StoredMeta, quote};
 use crate::state::checks::Check;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -17,8 +17,10 @@ pub struct ServiceShape<'a> {
     id: &'a str,
     service: &'a str,
     tags: &'a [String],
-    meta: &'a BTreeMap<String, String>,
+    meta: BTreeMap<&'a str, &'a str>,
     port: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ports: Option<Vec<NamedPort>>,
     address: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
@@ -33,6 +35,8 @@ pub struct ServiceShape<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     connect: Option<ConnectShape>,
     datacenter: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<RegionAndZone<'a>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -67,7 +71,9 @@ impl<'a> ServiceShape<'a> {
             id: &spec.id,
             service: &spec.name,
             tags: &spec.tags,
-            meta: &spec.meta,
+            meta: spec.meta.user_pairs().collect(),
+            ports: spec.meta.ports(),
+            locality: spec.meta.locality(),
             port: spec.port,
             address: &spec.address,
             socket_path: &spec.socket_path,

@@ -35,6 +35,7 @@ pub mod remote_exec;
 pub mod session;
 pub mod txn;
 pub mod ui;
+pub mod usage;
 pub mod watch;
 
 pub use base64::from_base64;

@@ -168,7 +168,7 @@ pub fn parse_registration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
     // Decode everything before validating anything.
     let (name, id, address, datacenter) = (text("Node")?, text("ID")?, text("Address")?, text("Datacenter")?);
     let tagged_addresses = fields.text_map("TaggedAddresses").map_err(unread)?;
-    let meta = fields.text_map("NodeMeta").map_err(unread)?;
+    let meta = bodies::catalog_node_meta(&fields, "NodeMeta").map_err(unread)?;
     let skip = fields.switch("SkipNodeUpdate").map_err(unread)? == Some(true);
     let service = fields.given("Service").map(service).transpose()?;
     let mut checks = Vec::new();
@@ -215,7 +215,7 @@ pub(super) fn service(value: &DefinitionValue) -> Result<ServiceSpec, ApiError> 
         port: bodies::service_port(&fields).map_err(unread)?,
         socket_path: text("SocketPath")?,
         tagged_addresses: addresses(&fields)?,
-        meta: fields.text_map("Meta").map_err(unread)?,
+        meta: bodies::service_meta(&fields).map_err(unread)?,
         weights: weights(&fields)?,
         tag_authority: match fields.switch("EnableTagOverride").map_err(unread)? {
             Some(true) => TagAuthority::Catalog,

@@ -1,6 +1,6 @@
 //! `/v1/internal/ui/`: catalog summaries for user interfaces.
 
-use super::catalog::{EmptyList, write_service};
+use super::catalog::{EmptyList, write_meta, write_node_addresses, write_service};
 use super::document::Document;
 use super::health::write_check;
 use crate::model::{CatalogStatus, CheckStatus, Datacenter};
@@ -125,9 +125,9 @@ pub fn write_whole_node(to: &mut Document, node: &Node, services: &[Arc<Service>
     to.raw(",\"Address\":");
     to.text(&node.spec.address);
     to.raw(",\"TaggedAddresses\":");
-    to.map_or_null(&node.spec.tagged_addresses);
+    write_node_addresses(to, node);
     to.raw(",\"Meta\":");
-    to.map_or_null(&node.spec.meta);
+    write_meta(to, &node.spec.meta);
     to.raw(",\"Services\":");
     to.list(services, |to, service| write_service(to, service, EmptyList::Null));
     to.raw(",\"Checks\":");

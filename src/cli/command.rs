@@ -24,6 +24,7 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
     ("operator", "Manages Raft peers and autopilot."),
     ("operator autopilot", "Shows and configures autopilot, which tracks server health."),
     ("operator raft", "Manages Raft peers and leadership."),
+    ("operator usage", "Shows the size of the catalog."),
     ("services", "Registers, deregisters and inspects services."),
     ("snapshot", "Saves, restores and inspects backups of the cluster state."),
     ("tls", "Creates a CA and certificates for TLS."),

@@ -1,6 +1,6 @@
 //! Builds a [`Config`] from the merged settings, and validates the rules that span several keys.
 
-use super::addresses::{self, Addresses, AgentRole};
+use super::addresses::{self, AgentRole};
 use super::changed_keys::MergedSettings;
 use super::definition::meta::{MetaOwner, broken_rules};
 use super::error::{ConfigError, Problem};
@@ -10,7 +10,7 @@ use super::reader::SettingsReader;
 use super::registration;
 use super::settings::Settings;
 use super::{Config, DefaultPolicy, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry, tls, tuning};
-use crate::model::{Datacenter, MemberTags, NodeId, NodeName};
+use crate::model::{Datacenter, MemberTags, NodeId, NodeName, RegionAndZone};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,9 +30,8 @@ pub(super) fn config(settings: &Settings, host: &Host, profile: DefaultsProfile)
 fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Config> {
     let role = if reader.switch("server", false) { AgentRole::Server } else { AgentRole::Client };
     let (datacenter, node_name, node_id, data_dir) = (datacenter(reader), node_name(reader), node_id(reader), data_dir(reader, profile));
-    let bootstrap_expect = cluster::bootstrap_expect(reader, role, profile);
-    let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
-    let tls = tls(reader, role == AgentRole::Server, datacenter.as_ref(), &mut listen);
+    let (bootstrap_expect, mut addresses) = (cluster::bootstrap_expect(reader, role, profile), addresses::read(reader, role));
+    let tls = tls(reader, role == AgentRole::Server, datacenter.as_ref(), &mut addresses.listen);
     let federation = super::federation::federation(reader, datacenter.as_ref());
     let ((default_query_time, max_query_time), defined) = (query_times(reader), registration::definitions(reader));
     Some(Config {
@@ -40,19 +39,20 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         node_id,
         member_tags: member_tags(reader),
         node_meta: node_meta(reader),
+        locality: locality(reader),
         datacenter: datacenter?,
         data_dir,
         dev: profile == DefaultsProfile::Dev,
         server: role == AgentRole::Server,
         bootstrap_expect,
         read_replica: read_replica(reader, role),
-        listen,
+        listen: addresses.listen,
         tls,
         acl: super::acl::acl(reader, federation.primary.is_none()),
         federation,
-        advertise_addr: advertise,
-        advertise_addr_wan: advertise_wan,
-        tagged_addresses: addresses::tagged(reader, advertise, advertise_wan),
+        advertise_addr: addresses.advertise,
+        advertise_addr_wan: addresses.advertise_wan,
+        tagged_addresses: addresses::tagged(reader, addresses.advertise, addresses.advertise_wan),
         retry_join: cluster::join_addresses(reader, "retry_join"),
         retry_interval: reader.span("retry_interval", Duration::from_secs(30), Duration::from_millis(10)),
         retry_max: reader.count("retry_max", 0, 0),
@@ -210,6 +210,11 @@ fn node_meta(reader: &mut SettingsReader<'_>) -> BTreeMap<String, String> {
         reader.broken(format!("node_meta invalid: {rule}"));
     }
     meta
+}
+
+fn locality(reader: &SettingsReader<'_>) -> BTreeMap<String, String> {
+    let [region, zone] = ["locality.region", "locality.zone"].map(|key| reader.settings.text(key).unwrap_or_default());
+    RegionAndZone { region, zone }.pairs()
 }
 
 fn refuse_reserved_alt_domain(reader: &mut SettingsReader<'_>, dc: &str) {

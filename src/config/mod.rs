@@ -85,6 +85,8 @@ pub struct Config {
     pub member_tags: MemberTags,
     /// `node_meta`: free key/value pairs of the node.
     pub node_meta: BTreeMap<String, String>,
+    /// `locality`, as the [metadata pairs](crate::model::StoredMeta) that store it.
+    pub locality: BTreeMap<String, String>,
     /// `datacenter`.
     pub datacenter: Datacenter,
     /// `data_dir`: the directory for persistent state. `None` only with `-dev`, which uses a temporary directory.

@@ -173,6 +173,8 @@ pub enum HandlerInput {
 pub struct WatchConfig {
     /// What is watched.
     pub target: WatchTarget,
+    /// A `filter=` expression on its rows; empty for all.
+    pub filter: String,
     /// The action to take on a change.
     pub handler: WatchHandler,
     /// Whether stale reads are allowed.
@@ -196,6 +198,7 @@ const TARGET_FIELDS: &[FieldSpec] = &[
     field("PassingOnly", "passingonly"),
     field("State", "state"),
     field("Name", "name"),
+    field("Filter", "filter"),
 ];
 
 const HANDLER_FIELDS: &[FieldSpec] = &[
@@ -238,7 +241,15 @@ pub(super) fn watch_from_file(block: &ConfigTree) -> Result<WatchConfig, Definit
     let (stale, initial) = (fields.switch("Stale")?.unwrap_or(false), fields.switch("Initial")?.unwrap_or(true));
     let handler = handler(&fields, &target)?;
     let datacenter = Datacenter::parse(&fields.text("Datacenter")?).ok();
-    Ok(WatchConfig { target, datacenter, handler, stale, initial, token: Secret::given(&fields.text("Token")?) })
+    Ok(WatchConfig {
+        target,
+        filter: fields.text("Filter")?,
+        datacenter,
+        handler,
+        stale,
+        initial,
+        token: Secret::given(&fields.text("Token")?),
+    })
 }
 
 fn handler(fields: &Fields<'_>, target: &WatchTarget) -> Result<WatchHandler, DefinitionError> {

@@ -84,6 +84,7 @@ pub fn found_nothing(rows: &Rows) -> bool {
         | Rows::Grant(_)
         | Rows::CheckHistories(_)
         | Rows::Autopilot(_)
+        | Rows::Usage(_)
         | Rows::Sessions(_)
         | Rows::Located(_)
         | Rows::Changes { .. }

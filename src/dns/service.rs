@@ -8,7 +8,7 @@ use super::settings::DnsTtl;
 use super::svcb;
 use super::writer::{MessageSection, NameTarget, RecordContent, RecordTooLong};
 use crate::logic::query::Instance;
-use crate::model::CheckStatus;
+use crate::model::{CheckStatus, StoredMeta};
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
@@ -228,7 +228,7 @@ fn place_behind(
     if extras == AdditionalRecords::All && query.settings.node_meta_txt && pick.leads_node {
         let node = &instance.node.spec;
         let owner = if instance.service.address().is_empty() { target } else { NameTarget::Node(node.name.as_str()) };
-        for (key, value) in &node.meta {
+        for (key, value) in node.meta.user_pairs() {
             match response.writer.record(MessageSection::Additional, owner, ttl, RecordContent::Pair(key, value)) {
                 // A node that has no name in DNS has no records either.
                 Ok(()) | Err(RecordTooLong::NoName) => {}

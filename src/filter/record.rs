@@ -1,6 +1,6 @@
 //! The borrowed view of records that filters evaluate.
 
-use crate::model::Pairs;
+use crate::model::{Pairs, StoredMeta};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ pub trait TextMap {
 
 impl TextMap for BTreeMap<String, String> {
     fn is_empty(&self) -> bool {
-        BTreeMap::is_empty(self)
+        self.user_pairs().next().is_none()
     }
 
     fn get(&self, key: &str) -> Option<&str> {
@@ -81,7 +81,7 @@ impl TextMap for BTreeMap<String, String> {
 
 impl TextMap for Pairs {
     fn is_empty(&self) -> bool {
-        Pairs::is_empty(self)
+        self.user_pairs().next().is_none()
     }
 
     fn get(&self, key: &str) -> Option<&str> {

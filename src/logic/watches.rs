@@ -1,13 +1,13 @@
 //! Watches on the replicated state: the query of each, and the document that its handler receives.
 
-use super::query::{HealthFilter, Query, RowFilter, Rows};
+use super::query::{HealthFilter, Query, RowFilter, RowShape, Rows};
 use crate::api::catalog::{EmptyList, write_node};
 use crate::api::document::Document;
 use crate::api::health::{write_check, write_instance};
 use crate::api::json::{Layout, to_vec};
 use crate::api::kv::EntryShape;
 use crate::api::watch;
-use crate::config::WatchTarget;
+use crate::config::{Config, WatchConfig, WatchTarget};
 use crate::model::{Datacenter, Key};
 
 /// The watch's query; `None` for gossip events and queries, which are not in the state.
@@ -26,6 +26,31 @@ pub fn query(target: &WatchTarget) -> Option<Query> {
         WatchTarget::ChecksIn(state) => Query::HealthState { state: state.clone(), choice: choice() },
         WatchTarget::Event(_) | WatchTarget::Query(_) | WatchTarget::Member(_) => return None,
     })
+}
+
+/// The query of a configured watch, with its filter. The error says why the filter cannot apply.
+pub fn filtered_query(watch: &WatchConfig, own: &Datacenter) -> Result<Option<Query>, String> {
+    let mut found = query(&watch.target);
+    if watch.filter.is_empty() {
+        return Ok(found);
+    }
+    let invalid =
+        |why: &dyn std::fmt::Display| format!("watches: filter {:?} of the watch on {}: {why}", watch.filter, watch.target.label());
+    let (shape, choice) = match &mut found {
+        Some(Query::CatalogServices { choice }) => (RowShape::CatalogServices, choice),
+        Some(Query::CatalogNodes { choice }) => (RowShape::Nodes, choice),
+        Some(Query::HealthService { choice, .. }) => (RowShape::Instances, choice),
+        Some(Query::HealthChecks { choice, .. } | Query::HealthState { choice, .. }) => (RowShape::Checks, choice),
+        _ => return Err(invalid(&"only the types services, nodes, service and checks have a filter")),
+    };
+    shape.check(&watch.filter).map_err(|error| invalid(&error))?;
+    (choice.filter, choice.datacenter) = (watch.filter.clone(), watch.datacenter.as_ref().unwrap_or(own).to_string());
+    Ok(found)
+}
+
+/// Validates the filters of all configured watches.
+pub fn check_filters(config: &Config) -> Result<(), String> {
+    config.watches.iter().try_for_each(|watch| filtered_query(watch, &config.datacenter).map(drop))
 }
 
 /// The handler's document for `rows`; `None` if they do not match the watch's type.

@@ -20,7 +20,7 @@ pub struct ServiceSpec {
     pub socket_path: String,
     /// Additional addresses by tag, such as `lan` and `wan`.
     pub tagged_addresses: BTreeMap<String, ServiceAddress>,
-    /// Opaque metadata.
+    /// The user's metadata, and [further fields](super::StoredMeta).
     pub meta: BTreeMap<String, String>,
     /// Its weights in DNS responses.
     pub weights: Weights,

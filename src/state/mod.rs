@@ -148,6 +148,7 @@ impl State {
                 Reply::Done
             }
         };
+        sessions::update_checks(self, at, &mut touched);
         self.clear_detached(crate::model::simulation::bound("large-delete", CLEARED_IN_PASSING, 0), &mut touched);
         self.note_changed_nodes(catalog_index, index, &touched);
         (reply, touched)

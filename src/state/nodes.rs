@@ -28,7 +28,7 @@ pub struct NodeSpec {
     pub address: String,
     /// Additional addresses by tag (`lan`, `wan`, ..).
     pub tagged_addresses: BTreeMap<String, String>,
-    /// User-defined metadata.
+    /// The user's metadata, and [further fields](crate::model::StoredMeta).
     pub meta: BTreeMap<String, String>,
 }
 

@@ -24,7 +24,7 @@ fn an_agent_takes_the_configuration_of_consuls_test_server_and_says_where_it_is(
     let itself = agent.json("/v1/agent/self").expect("it serves");
     assert_eq!(itself["DebugConfig"]["SerfAdvertiseAddrLAN"], format!("tcp://{address}:8301"));
     assert_eq!(itself["DebugConfig"]["SerfAdvertiseAddrWAN"], format!("tcp://{address}:8302"));
-    assert_eq!(itself["Meta"], json!({"consul-network-segment": ""}));
+    assert_eq!(itself["Meta"], json!({"consul-network-segment": "", "consul-version": muster::CONSUL_VERSION}));
     let metrics = agent.json("/v1/agent/metrics").expect("it serves");
     let gauges = metrics["Gauges"].as_array().expect("a list");
     let value = |name: &str| gauges.iter().find(|gauge| gauge["Name"] == name).and_then(|gauge| gauge["Value"].as_f64());

@@ -6,6 +6,7 @@ use crate::agent::http::HttpSettings;
 use crate::agent::support::start_error::{DefinitionRefused, StartError, check_scripts};
 use crate::config::Config;
 use crate::logic::local::{Local, LocalSettings};
+use crate::logic::watches::check_filters;
 use crate::model::Timestamp;
 use crate::runtime::Runtime;
 
@@ -15,6 +16,7 @@ use crate::runtime::Runtime;
 /// The error that starting would return.
 pub fn check_start<R: Runtime>(config: &Config) -> Result<(), StartError> {
     HttpSettings::from_config(config)?;
+    check_filters(config).map_err(StartError::Watch)?;
     check_scripts(config, config.check_tuning.scripts)?;
     let settings = LocalSettings::of(config.node_name.clone());
     let resumed = Local::resume(settings, Timestamp::default(), Vec::new(), config.services.clone(), config.checks.clone());

@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub(crate) mod check_start;
 mod discover;
 pub(crate) mod handle;
+mod listeners;
 pub(crate) mod member_tags;
 pub(crate) mod membership;
 pub(crate) mod peer_requests;

@@ -12,6 +12,7 @@ use crate::agent::support::start_error::{DefinitionRefused, HeaderRefused, Scrip
 use crate::api::monitor::Level;
 use crate::api::reload::CERTIFICATES;
 use crate::config::{ChangedKeys, Config};
+use crate::logic::watches::check_filters;
 use crate::model::quote;
 use crate::runtime::Runtime;
 use crate::tls::TlsFileError;
@@ -85,6 +86,7 @@ impl<R: Runtime> Agent<R> {
                 &config,
             )));
         }
+        check_filters(&config).map_err(ReloadError::Unreadable)?;
         check_scripts(&config, self.config().check_tuning.scripts)?;
         let http = LiveHttpSettings::of(self.config(), &config)?;
         let (mut tls, certificates) = load_certificates::<R>(&config, &self.0.hooks).await?;

@@ -2,6 +2,7 @@
 
 use crate::agent::assembly::certificates::{CertificatesDigest, load_certificates};
 use crate::agent::assembly::handle::{Agent, AgentInner, ShutdownMode};
+use crate::agent::assembly::listeners::Listeners;
 use crate::agent::assembly::member_tags::MemberTagState;
 use crate::agent::assembly::reload::log_warnings;
 use crate::agent::assembly::wan_pool::WanMemory;
@@ -13,7 +14,7 @@ use crate::agent::cluster::coordinates::send_coordinates;
 use crate::agent::cluster::leader::{LeaderDuties, LeaderState};
 use crate::agent::cluster::requests::Router;
 use crate::agent::containers::{ContainerRegistrar, LocalRegistry};
-use crate::agent::dns::{self, ContainerDns, Dns, DnsSockets};
+use crate::agent::dns::{self, ContainerDns, Dns};
 use crate::agent::docker::USUAL_SOCKET;
 use crate::agent::gossip::{self, PoolEncryption, RejoinAfterLeave};
 use crate::agent::http::{Http, HttpSettings};
@@ -21,7 +22,7 @@ use crate::agent::node::events::{EventReceiver, RemoteJobs, UserEventStore};
 use crate::agent::node::local::{LocalAgent, RegistrationDriver};
 use crate::agent::node::subscriptions::Subscriptions;
 use crate::agent::node::watches::ConfiguredWatches;
-use crate::agent::proxy::{ConfiguredProxies, ProxyListener};
+use crate::agent::proxy::ConfiguredProxies;
 use crate::agent::support::changes_under_way::ChangesUnderWay;
 use crate::agent::support::data_dir::{self, DataDir, DataDirError};
 use crate::agent::support::directory::Directory;
@@ -29,15 +30,16 @@ use crate::agent::support::hooks::AgentHooks;
 use crate::agent::support::lifecycle::Lifecycle;
 use crate::agent::support::start_error::{StartError, check_scripts};
 use crate::agent::wire::PoolKind;
-use crate::config::{Config, ProxySettings, ScriptChecks};
+use crate::config::{Config, ScriptChecks};
 use crate::gossip::Tags;
 use crate::logic::registrar::{HostScripts, RegistrarOptions};
+use crate::logic::watches::check_filters;
 use crate::model::simulation::if_planted;
 use crate::model::{NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
 use crate::raft::{self, Raft, RpcPeers};
 use crate::rpc;
-use crate::runtime::{Disk, Runtime, UnixConnections};
+use crate::runtime::{Disk, Runtime};
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
 use futures_util::TryFutureExt;
@@ -61,6 +63,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     let DataDir { disk, node_id } = data_dir::open::<R>(path.clone(), &config).await?;
     check_claim(&disk)?;
     crate::agent::cluster::federation::check_primary(&config, &disk).await?;
+    check_filters(&config).map_err(StartError::Watch)?;
     check_scripts(&config, config.check_tuning.scripts)?;
     let temp_files = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
     let (tls, certificates, local) = open_local::<R>(&config, node_id, &disk, &hooks).await?;
@@ -311,61 +314,6 @@ async fn give_up<R: Runtime>(raft: Option<Raft<R>>, why: StartError) -> StartErr
         raft.shutdown().await;
     }
     why
-}
-
-struct Listeners<R: Runtime> {
-    /// Servers only.
-    rpc: Option<R::TcpListener>,
-    http: Vec<R::TcpListener>,
-    http_sockets: Vec<UnixConnections<R::UnixStream>>,
-    https: Vec<R::TcpListener>,
-    dns: Vec<DnsSockets<R>>,
-    proxies: Vec<(ProxySettings, ProxyListener)>,
-}
-
-impl<R: Runtime> Listeners<R> {
-    /// Binds all configured ports, or none.
-    async fn open(config: &Config) -> Result<Listeners<R>, StartError> {
-        let rpc = match config.listen.rpc {
-            Some(addr) if config.server => Some(listen::<R>(addr, "RPC between servers", "-server-port or ports.server").await?),
-            Some(_) | None => None,
-        };
-        let http = listen_for_clients::<R>(&config.listen.http, "HTTP", "-http-port or ports.http").await?;
-        let mut http_sockets = Vec::new();
-        for path in &config.listen.http_sockets {
-            let listening = R::unix_listen_with(path, &config.listen.socket_access).await;
-            http_sockets.push(listening.map_err(|source| StartError::Socket { path: path.clone(), source })?);
-        }
-        let https = listen_for_clients::<R>(&config.listen.https, "HTTPS", "-https-port or ports.https").await?;
-        let dns = listen_for_dns::<R>(config).await?;
-        let proxies = ConfiguredProxies::default().bind::<R>(&config.proxies).await.map_err(StartError::Proxy)?;
-        Ok(Listeners { rpc, http, http_sockets, https, dns, proxies })
-    }
-}
-
-async fn listen_for_clients<R: Runtime>(
-    addresses: &[SocketAddr],
-    what: &'static str,
-    setting: &'static str,
-) -> Result<Vec<R::TcpListener>, StartError> {
-    let mut listeners = Vec::new();
-    for addr in addresses {
-        listeners.push(listen::<R>(*addr, what, setting).await?);
-    }
-    Ok(listeners)
-}
-
-async fn listen<R: Runtime>(addr: SocketAddr, what: &'static str, setting: &'static str) -> Result<R::TcpListener, StartError> {
-    R::tcp_listen(addr).await.map_err(|source| StartError::Port { addr, what, setting, source })
-}
-
-async fn listen_for_dns<R: Runtime>(config: &Config) -> Result<Vec<DnsSockets<R>>, StartError> {
-    let mut sockets = Vec::new();
-    for addr in &config.listen.dns {
-        let refused = |source| StartError::Port { addr: *addr, what: "DNS", setting: "-dns-port or ports.dns", source };
-        sockets.push(DnsSockets::<R>::bind(*addr).await.map_err(refused)?);
-    }
-    Ok(sockets)
 }
 
 type GossipPools<R> = (gossip::GossipPool<R>, Option<gossip::GossipPool<R>>);

@@ -125,6 +125,9 @@ pub enum StartError {
     /// No `data_dir` is configured.
     #[error("data_dir cannot be empty")]
     NoDataDir,
+    /// A watch has an invalid filter.
+    #[error("{0}")]
+    Watch(String),
 }
 
 /// The agent rejected a definition from a configuration file.

@@ -2,7 +2,7 @@
 
 use crate::model::{
     CertificateTrust, CheckDefinition, HttpProbe, NativeProbe, Probe, ProbeTree, Protocol, Redirects, ServiceDefinition, ServiceSpec,
-    TagAuthority, TlsProbe, duration,
+    StoredMeta, TagAuthority, TlsProbe, duration,
 };
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -21,7 +21,11 @@ pub fn service_to_json(definition: &ServiceDefinition) -> Value {
     put(&mut fields, "Port", *port);
     put(&mut fields, "SocketPath", socket_path.clone());
     put(&mut fields, "TaggedAddresses", tagged_addresses.iter().map(tagged).collect::<FieldList>());
-    put(&mut fields, "Meta", meta.iter().map(|(key, value)| (key.clone(), value.clone().into())).collect::<FieldList>());
+    if !meta.is_null() {
+        fields.insert("Meta".to_owned(), meta.user_pairs().collect());
+    }
+    put(&mut fields, "Ports", json!(meta.ports()));
+    put(&mut fields, "Locality", json!(meta.locality()));
     put(&mut fields, "Weights", json!({"Passing": weights.passing, "Warning": weights.warning}));
     put(&mut fields, "EnableTagOverride", *tag_authority == TagAuthority::Catalog);
     if let Some(mesh) = mesh {
@@ -187,6 +191,7 @@ mod tests {
     fn a_written_definition_reads_as_the_same() {
         for body in [
             r#"{"Name":"web"}"#,
+            r#"{"Name":"web","Meta":{},"Locality":{"Region":"r","Zone":"z"},"Ports":[{"Name":"http","Port":80,"Default":true}]}"#,
             r#"{"ID":"w1","Name":"web","Tags":["b","a"],"Port":-7,"Address":"10.0.0.1","SocketPath":"/s","Meta":{"k":""},
                 "Weights":{"Passing":5},"EnableTagOverride":true,"TaggedAddresses":{"wan":{"Address":"x","Port":1},"e":{}},
                 "Kind":"connect-proxy","Proxy":{"A":[1,{"b":null}]},"Connect":{"Native":true}}"#,

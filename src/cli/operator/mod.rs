@@ -2,6 +2,7 @@
 
 pub(super) mod autopilot;
 pub(super) mod raft;
+mod usage;
 
 use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
@@ -55,5 +56,13 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         example: "",
         flags: || [raft::TRANSFER_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(raft::transfer_leader),
+    },
+    CliCommand {
+        name: "operator usage instances",
+        arguments: "",
+        about: "Counts nodes, services and service instances.",
+        example: "-all-datacenters",
+        flags: || [usage::FLAGS, &[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(usage::instances),
     },
 ];

@@ -39,6 +39,8 @@ pub(super) static ADDRESS: ObjectShape =
 pub(super) static NAMED_PORT: ObjectShape =
     ObjectShape { name: "ServicePort", fields: &[&[field("Name", "name"), field("Port", "port"), field("Default", "default")]] };
 
+pub(super) static LOCALITY: ObjectShape = ObjectShape { name: "Locality", fields: &[&[field("Region", "region"), field("Zone", "zone")]] };
+
 pub(super) static CONNECT: ObjectShape = ObjectShape {
     name: "ServiceConnect",
     fields: &[&[field("Native", "native"), aliased("SidecarService", "sidecar_service", &["sidecar_service"])]],

@@ -13,6 +13,7 @@ pub(super) mod meta;
 mod native;
 mod probe;
 mod service;
+mod stored_fields;
 mod value;
 
 #[cfg(test)]
@@ -22,7 +23,7 @@ pub use error::{DefinitionError, MistakeKind};
 pub use fields::Dialect;
 pub(crate) use fields::{FieldSpec, Fields, ObjectShape, field};
 pub use meta::fault_of_pair;
-pub(crate) use service::service_port;
+pub(crate) use stored_fields::{catalog_node_meta, service_meta, service_port};
 pub(crate) use value::DefinitionValue;
 pub(super) use value::written_number;
 
@@ -38,7 +39,7 @@ pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, DefinitionErr
     service::read(&parse(body)?, Dialect::Http)
 }
 
-/// Whether a service registration has named ports, as newer clients send. Only the default one is published.
+/// Whether a service registration has named ports.
 pub fn names_ports(body: &[u8]) -> bool {
     const KEY: &[u8] = br#""Ports""#;
     // This is rare, so scan for the key before parsing the body a second time.

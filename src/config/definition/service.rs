@@ -6,6 +6,7 @@ use super::field_names;
 use super::fields::{Dialect, Fields};
 use super::meta::{self, MetaOwner};
 use super::probe::CheckPosition;
+use super::stored_fields::{service_meta, service_port};
 use super::value::DefinitionValue;
 use crate::model::{CheckDefinition, Mesh, Probe, ServiceAddress, ServiceDefinition, ServiceSpec, TagAuthority, Weights};
 use std::collections::BTreeMap;
@@ -28,26 +29,6 @@ pub(super) fn read(value: &DefinitionValue, dialect: Dialect) -> Result<ServiceD
 pub(super) fn names_ports(value: &DefinitionValue) -> bool {
     let fields = Fields::open(value, &field_names::SERVICE, Dialect::Http, String::new());
     fields.is_ok_and(|fields| fields.given("Ports").is_some_and(|ports| !ports.is_blank()))
-}
-
-/// The port at which a service is published: `Port`, or else the default one of `Ports`.
-pub(crate) fn service_port(fields: &Fields<'_>) -> Result<i64, DefinitionError> {
-    let port = fields.int("Port")?.unwrap_or(0);
-    if port != 0 {
-        return Ok(port);
-    }
-    let (named, mut defaults) = (fields.objects("Ports")?, Vec::new());
-    for (value, path) in &named {
-        let entry = Fields::open(value, &field_names::NAMED_PORT, fields.dialect, path.clone())?;
-        if entry.switch("Default")? == Some(true) {
-            defaults.push(entry.int("Port")?.unwrap_or(0));
-        }
-    }
-    match defaults[..] {
-        [] if named.is_empty() => Ok(0),
-        [port] if port != 0 => Ok(port),
-        _ => Err(fields.broken("Ports", format!("Invalid Ports: exactly one must have Default and a Port; the defaults are {defaults:?}"))),
-    }
 }
 
 /// Reads the service without its checks. Errors follow Consul's order.
@@ -78,6 +59,7 @@ fn spec(fields: &Fields<'_>) -> Result<ServiceSpec, DefinitionError> {
     if let Some(rule) = meta::broken_rules(MetaOwner::Service, &spec.meta).first() {
         return Err(fields.broken("Meta", format!("Invalid Service Meta: {rule}")));
     }
+    spec.meta = service_meta(fields)?;
     add_address_by_family(&mut spec);
     Ok(spec)
 }

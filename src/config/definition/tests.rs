@@ -5,7 +5,7 @@ use crate::config::hcl;
 use crate::config::tree::ConfigTree;
 use crate::model::{
     CertificateTrust, CheckDefinition, CheckStatus, HttpExpectation, Mesh, NativeProbe, Probe, Protocol, Redirects, ServiceAddress,
-    ServiceDefinition, TagAuthority, TlsProbe, Weights,
+    ServiceDefinition, StoredMeta, TagAuthority, TlsProbe, Weights,
 };
 use proptest::prelude::*;
 use std::time::Duration;
@@ -258,10 +258,11 @@ fn durations_are_text_or_nanoseconds() {
 }
 
 #[test]
-fn what_newer_clients_send_is_taken_and_has_no_effect() {
+fn ports_and_locality_are_kept_apart_from_the_users_metadata() {
     let newer =
         service(r#"{"Name":"w","Port":1,"Ports":[{"Name":"a","Port":2,"Default":true}],"Locality":{"Region":"r"},"Partition":"default"}"#);
-    assert_eq!(newer, service(r#"{"Name":"w","Port":1}"#));
+    let meta = &newer.spec.meta;
+    assert_eq!((newer.spec.port, meta.ports().unwrap()[0].port, meta.locality().unwrap().region, meta.is_null()), (1, 2, "r", true));
     let actual = |json: &str| names_ports(json.as_bytes());
     assert!(actual(r#"{"Name":"w","ports":[{"Port":2}]}"#));
     assert!(!actual(r#"{"Name":"w","Ports":[]}"#) && !actual(r#"{"Name":"w","Meta":{"Ports":"2"}}"#));

@@ -57,6 +57,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     used("max_query_time", Span, "10m", "maximum `?wait` of a blocking query"),
     live("member_tags", TextMap, "", "[tags](events.md#member-tags) by which events select this agent"),
     used("node_id", Text, "", "node UUID. Default: generated at first start and persisted"),
+    used("locality.region", Text, "", "region of the node in the catalog"),
+    used("locality.zone", Text, "", "zone of the node in the catalog"),
     live("node_meta", TextMap, "", "metadata of the node in the catalog"),
     used("node_name", Text, "", "node name, unique in the datacenter. Default: the hostname"),
     used("non_voting_server", Bool, "false", "legacy name of `read_replica`"),

@@ -45,7 +45,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
     later("license_poll_max_time", Span),
     later("license_update_base_time", Span),
     later("license_update_max_time", Span),
-    later("locality", Open),
     later("partition", Text),
     later("peering", Open),
     later("primary_gateways", Texts),

@@ -58,7 +58,13 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
             false
         }
         // These are allowed or denied as a whole.
-        Rows::Absent | Rows::Autopilot(_) | Rows::OutsideWindow(_) | Rows::Executed(Err(_)) | Rows::Explained(_) | Rows::Grant(_) => false,
+        Rows::Absent
+        | Rows::Autopilot(_)
+        | Rows::Usage(_)
+        | Rows::OutsideWindow(_)
+        | Rows::Executed(Err(_))
+        | Rows::Explained(_)
+        | Rows::Grant(_) => false,
     }
 }
 

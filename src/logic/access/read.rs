@@ -89,7 +89,7 @@ impl RestrictedRead<'_> {
             | Query::SessionsOfNode { .. }
             | Query::PreparedQueries { id: None } => self.dated(self.filtered(query)),
             Query::ViewOf { view, .. } => self.answer(&view.query())?,
-            Query::AutopilotConfiguration => rights.require(Resource::Operator.read(), "").map(|()| query.answer(state))?,
+            Query::AutopilotConfiguration | Query::Usage => rights.require(Resource::Operator.read(), "").map(|()| query.answer(state))?,
             Query::PreparedQueries { id: Some(_) } | Query::ExplainPrepared { .. } => self.dated(self.definition(query)?),
             Query::PreparedBelow { .. } => {
                 // Any token may execute a prepared query, so DNS may learn that it exists. Its definition stays hidden.

@@ -5,9 +5,10 @@ use crate::state::nodes::NodeSpec;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The node's metadata: the operator's pairs plus Consul's network segment key, which is always the default segment.
+/// The node's metadata: the operator's pairs plus Consul's keys for the network segment and the version.
 pub fn node_meta(mut pairs: BTreeMap<String, String>) -> BTreeMap<String, String> {
     pairs.entry("consul-network-segment".to_owned()).or_default();
+    pairs.entry("consul-version".to_owned()).or_insert_with(|| crate::CONSUL_VERSION.to_owned());
     pairs
 }
 
@@ -38,6 +39,6 @@ mod tests {
         assert_eq!(tagged, [("lan", "10.0.0.1"), ("lan_ipv4", "10.0.0.1"), ("wan", "2001:db8::1"), ("wan_ipv6", "2001:db8::1")]);
         assert_eq!(spec.address, "10.0.0.1");
         let meta: Vec<(&str, &str)> = spec.meta.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
-        assert_eq!(meta, [("consul-network-segment", ""), ("rack", "r7")]);
+        assert_eq!(meta, [("consul-network-segment", ""), ("consul-version", crate::CONSUL_VERSION), ("rack", "r7")]);
     }
 }

@@ -4,6 +4,7 @@ use super::prepared::{self, NotExecuted, PreparedResult, ResolvedQuery};
 use super::visible::{AllRows, VisibleRows};
 use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
 use crate::acl::Grant;
+use crate::api::usage::CatalogUsage;
 use crate::model::{Index, Key};
 use crate::state::acl::AclRow;
 use crate::state::autopilot::AutopilotRow;
@@ -94,6 +95,8 @@ pub enum Rows {
     Grant(Result<Arc<Grant>, String>),
     /// Checks by node and id, each with its last changes.
     CheckHistories(Vec<CheckHistory>),
+    /// The size of the catalog.
+    Usage(Box<CatalogUsage>),
 }
 
 /// An instance with its node and, if requested, its checks, node checks first.
@@ -172,6 +175,10 @@ impl Query {
             Query::AutopilotConfiguration => {
                 Answer::new(IndexMarks::at(state.autopilot().index()), Rows::Autopilot(state.autopilot().row().cloned()))
             }
+            Query::Usage => Answer::new(
+                IndexMarks::at(state.nodes().index().max(state.services().index())),
+                Rows::Usage(Box::new(CatalogUsage::of(state))),
+            ),
             Query::Session { id } => sessions(state, state.sessions().get(*id)),
             Query::Sessions => sessions(state, state.sessions().iter()),
             Query::SessionsOfNode { node } => sessions(state, state.sessions().of_node(node)),

@@ -70,7 +70,9 @@ impl Fingerprint {
     pub(super) fn of(rows: &Rows) -> Option<Fingerprint> {
         let mut digest = DoubleHash::new();
         match rows {
-            Rows::Entry(_) | Rows::Entries(_) | Rows::Keys(_) | Rows::Autopilot(_) | Rows::Absent | Rows::Txn(_) => return None,
+            Rows::Entry(_) | Rows::Entries(_) | Rows::Keys(_) | Rows::Autopilot(_) | Rows::Usage(_) | Rows::Absent | Rows::Txn(_) => {
+                return None;
+            }
             Rows::Acl(rows) => rows.iter().for_each(|row| digest.acl_row(row)),
             Rows::Sessions(sessions) => sessions.iter().for_each(|session| digest.add((session.id, session.modify_index))),
             Rows::Changes { .. } | Rows::OutsideWindow(_) | Rows::Grant(_) | Rows::Executed(_) | Rows::Explained(_) => {

@@ -11,6 +11,7 @@ impl Query {
             Query::NodeBelow { .. } | Query::PreparedBelow { .. } => FormatLevel::new(1),
             Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
             Query::HealthHistory { .. } => FormatLevel::ACL,
+            Query::Usage => FormatLevel::LATER_CONSUL,
             Query::Txn { reads } => reads.iter().map(TxnRead::needs).max().unwrap_or(FormatLevel::FIRST),
             Query::KvGet { .. }
             | Query::KvList { .. }

@@ -233,6 +233,8 @@ pub enum Query {
         /// Service name, case-insensitive.
         service: String,
     },
+    /// The number of nodes, services and instances.
+    Usage,
 }
 
 /// The service views that a subscription supports. A separate type from [`Query`], so that queries cannot nest.
@@ -275,7 +277,7 @@ impl Query {
             Query::HealthState { .. } => vec![Topic::Table(Table::Checks), Topic::Table(Table::Nodes)],
             Query::HealthNode { node, .. } => vec![Topic::NodeChecks(fold(node))],
             Query::WholeNode { node } => vec![Topic::Node(fold(node)), Topic::NodeChecks(fold(node))],
-            Query::AtAddress { .. } => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services)],
+            Query::AtAddress { .. } | Query::Usage => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services)],
             Query::WholeCatalog => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services), Topic::Table(Table::Checks)],
             Query::AutopilotConfiguration => vec![Topic::Table(Table::Autopilot)],
             Query::Session { .. } | Query::Sessions | Query::SessionsOfNode { .. } => vec![Topic::Table(Table::Sessions)],

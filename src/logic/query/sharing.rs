@@ -170,7 +170,7 @@ impl Query {
             Query::HealthNode { node, .. } => (checks.on(&fold(node)).take(LONG_FROM).count(), catalog),
             Query::CatalogNode { node, .. } => (services.on(&fold(node)).take(LONG_FROM).count(), catalog),
             Query::CatalogNodes { .. } => (nodes.len(), (nodes.index(), 0)),
-            Query::CatalogServices { .. } => (services.len(), (catalog.0, 0)),
+            Query::CatalogServices { .. } | Query::Usage => (services.len(), (catalog.0, 0)),
             Query::Sessions => (state.sessions().len(), (state.sessions().marks().index, 0)),
             _ => return None,
         };

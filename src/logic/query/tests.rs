@@ -147,6 +147,7 @@ fn sleeps_through_equal_rows(query: &Query) -> bool {
         | Query::KvList { .. }
         | Query::KvKeys { .. }
         | Query::AutopilotConfiguration
+        | Query::Usage
         | Query::Session { .. }
         | Query::Sessions
         | Query::SessionsOfNode { .. }

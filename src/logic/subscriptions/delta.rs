@@ -84,7 +84,8 @@ impl ViewRows<'_> {
             | Rows::PreparedQueries(_)
             | Rows::Executed(_)
             | Rows::Explained(_)
-            | Rows::Autopilot(_) => None,
+            | Rows::Autopilot(_)
+            | Rows::Usage(_) => None,
         }
     }
 

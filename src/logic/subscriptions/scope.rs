@@ -58,7 +58,8 @@ impl Query {
             | Query::SessionsOfNode { .. }
             | Query::Txn { .. }
             | Query::Coordinates { .. }
-            | Query::AutopilotConfiguration => None,
+            | Query::AutopilotConfiguration
+            | Query::Usage => None,
         }
     }
 

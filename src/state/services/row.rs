@@ -172,7 +172,7 @@ impl Service {
         &self.tagged_addresses
     }
 
-    /// User-defined metadata.
+    /// The user's metadata, and [further fields](crate::model::StoredMeta).
     pub fn meta(&self) -> &Pairs {
         &self.shape.meta
     }

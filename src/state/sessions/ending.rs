@@ -31,6 +31,7 @@ pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, tou
         state.timers.set(Timer::LockDelay(id), length, at.index, touched);
     }
     state.sessions.note(at.index, touched);
+    state.sessions.changed.push((session.spec.node.clone(), session));
 }
 
 /// Invalidates those of the sessions that exist.

@@ -4,10 +4,12 @@
 mod ending;
 #[cfg(test)]
 mod naive;
+mod session_checks;
 #[cfg(test)]
 mod tests;
 
 pub(super) use ending::{end, end_all, end_lock_delay};
+pub(super) use session_checks::update_checks;
 
 use super::nodes::fold;
 use super::timers::Timer;
@@ -132,6 +134,8 @@ pub struct Sessions {
     pub(super) delays: OrdMap<SessionId, LockDelays>,
     /// From the keys in `delays` to the session.
     delayed: OrdMap<Key, SessionId>,
+    /// The sessions that the current command has created or invalidated, with their nodes. Empty between commands.
+    changed: Vec<(NodeName, Arc<Session>)>,
     /// Index of the last change to any row.
     pub(super) index: Index,
 }
@@ -245,6 +249,7 @@ impl Sessions {
 
     /// Moves the sessions of a renamed node.
     pub(super) fn move_rows(&mut self, folded: &str, name: &NodeName, index: Index, touched: &mut Touched) {
+        self.changed.iter_mut().filter(|(node, _)| *fold(node.as_str()) == *folded).for_each(|(node, _)| *node = name.clone());
         for id in self.on(folded) {
             // Remove and reinsert, since the node and check indexes are keyed by node name.
             let Some(session) = self.take(id) else { continue };
@@ -302,7 +307,7 @@ fn create(state: &mut State, index: Index, id: SessionId, spec: &SessionSpec, to
     let name = node.spec.name.clone();
     for check in spec.checks() {
         let row = state.checks.get(name.as_str(), check).ok_or_else(|| SessionRefusal::NoCheck(check.to_owned()))?;
-        if *row.status() == CheckStatus::Critical {
+        if *row.status() == CheckStatus::Critical && !session_checks::follows(row, &spec.name, state.format) {
             return Err(SessionRefusal::Critical(check.to_owned()));
         }
     }
@@ -314,7 +319,9 @@ fn create(state: &mut State, index: Index, id: SessionId, spec: &SessionSpec, to
     if let Some(length) = spec.ttl_length() {
         state.timers.set(Timer::Session(id), length, index, touched);
     }
-    state.sessions.put(Arc::new(Session { id, spec, create_index: index, modify_index: index }));
+    let session = Arc::new(Session { id, spec, create_index: index, modify_index: index });
+    state.sessions.changed.push((session.spec.node.clone(), session.clone()));
+    state.sessions.put(session);
     state.sessions.note(index, touched);
     Ok(())
 }

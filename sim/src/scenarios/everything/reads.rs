@@ -74,7 +74,7 @@ impl RandomRequest<'_> {
             0 => format!("kv/{}?at={}", self.key(), self.any("past")),
             1 => format!("kv/{}?recurse&at={}", self.prefix(), self.any("past")),
             2 => format!("kv/{}?history", self.key()),
-            3 => "operator/autopilot/configuration".to_owned(),
+            3 => self.of(&["operator/autopilot/configuration", "operator/usage"]).to_owned(),
             _ => self.blocking_read(),
         }
     }

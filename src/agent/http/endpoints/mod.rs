@@ -167,6 +167,7 @@ async fn answer_other<R: Runtime, B: Backend>(
             Verb::Get => operator::autopilot_configuration(call).await,
             Verb::Put | Verb::Post | Verb::Delete => operator::set_autopilot::<R, B>(call, body).await,
         },
+        Endpoint::Usage => operator::usage(call).await,
         Endpoint::AutopilotHealth => operator::autopilot_health(call).await,
         Endpoint::Keyring => keyring::keyring::<R, B>(call, call.verb, body).await,
         Endpoint::AutopilotState => operator::autopilot_state(call).await,

@@ -6,6 +6,7 @@ use crate::agent::http::backend::{AnswerSource, Backend};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::json::to_vec;
 use crate::api::operator::{AutopilotShape, PeerSelector, RaftConfigurationShape, TransferLeader, parse_autopilot};
+use crate::api::usage::UsageReport;
 use crate::api::{ApiError, number};
 use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
 use crate::runtime::Runtime;
@@ -60,4 +61,19 @@ pub(super) async fn autopilot_health<B: Backend>(call: &RequestContext<'_, B>) -
 
 pub(super) async fn autopilot_state<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     Ok(reply::json(call.layout, &call.backend.autopilot_state(call.requester, call.dc()).await?))
+}
+
+/// With `global`, a datacenter that does not respond fails the request: a partial total would look complete.
+pub(super) async fn usage<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+    let (options, asked) = (call.read_options()?, call.asked_datacenter().to_string());
+    let (Rows::Usage(own), reported) = call.ask(Query::Usage, options.clone()).await? else { return Err(unexpected_response()) };
+    let is_global = call.params.given("global").is_some_and(|value| value != "false");
+    let others = if is_global { call.backend.datacenters().await? } else { Vec::new() };
+    let mut report = UsageReport { usage: [(asked.clone(), *own)].into() };
+    for dc in others.into_iter().filter(|dc| *dc != asked) {
+        let options = ReadOptions { dc: Some(dc.clone()), min_index: 0, ..options.clone() };
+        let (Rows::Usage(usage), _) = call.ask(Query::Usage, options).await? else { return Err(unexpected_response()) };
+        report.usage.insert(dc, *usage);
+    }
+    Ok(reported.mark(reply::json(call.layout, &report)))
 }

@@ -8,7 +8,6 @@ use crate::api::ApiError;
 use crate::api::definition::{check_from_json, service_from_json};
 use crate::api::limit::BodyLimit;
 use crate::api::local::{HeartbeatBody, parse_heartbeat};
-use crate::config::definition::names_ports;
 use crate::logic::access::{authorize_local, unknown_target};
 use crate::logic::local::{LocalChange, LocalError, Maintenance, OtherChecks};
 use crate::model::{CheckStatus, Secret, quote};
@@ -23,13 +22,6 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestConte
     call.check_namespace()?;
     let body = call.body::<R>(body, MAX_BODY).await?;
     let mut definition = service_from_json(&body)?;
-    if names_ports(&body) {
-        tracing::warn!(
-            service = definition.spec.id,
-            port = definition.spec.port,
-            "only one of Ports is published; register one service for each port"
-        );
-    }
     definition.token = own_token(call);
     for check in &mut definition.checks {
         check.token.clone_from(&definition.token);

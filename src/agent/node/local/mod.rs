@@ -91,6 +91,7 @@ fn warn_of_other_ids(config: &Config, view: &LocalView) {
 
 fn own_node(config: &Config, node_id: NodeId, meta: &BTreeMap<String, String>) -> NodeSpec {
     let mut node = node_spec(node_id, config.node_name.clone(), config.advertise_addr, config.advertise_addr_wan, meta.clone());
+    node.meta.extend(config.locality.clone());
     node.tagged_addresses.extend(config.tagged_addresses.clone());
     node
 }

@@ -12,7 +12,7 @@ use crate::agent::wire::RequestError;
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::{Config, WatchConfig, WatchTarget};
 use crate::gossip::UserEvent;
-use crate::logic::watches::{document, query};
+use crate::logic::watches::{document, filtered_query};
 use crate::model::{Requester, Secret};
 use crate::runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
@@ -145,7 +145,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
     }
 
     async fn watch_state(&self, watch: &WatchConfig) {
-        let Some(query) = query(&watch.target) else { return };
+        let Ok(Some(query)) = filtered_query(watch, &self.config().datacenter) else { return };
         let mode = if watch.stale { ReadMode::Stale { max_age: None } } else { ReadMode::Default };
         let (mut index, mut last_text, mut failures) = (0, None, 0u32);
         loop {

@@ -15,6 +15,7 @@ use crate::invariants::state_model::{Permissions, RowVersion, StateModel};
 use muster::model::{LockToken, SessionId};
 use muster::state::sessions::Behavior;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// One read in one state.
 #[derive(Clone, Copy)]
@@ -46,6 +47,7 @@ impl ModelRead<'_> {
             ["session", "info", wanted] => self.sessions(|id, _| id.to_string() == wanted),
             ["session", "node", wanted] => self.sessions(|_, node| node.eq_ignore_ascii_case(wanted)),
             ["operator", "autopilot", "configuration"] => self.autopilot(),
+            ["operator", "usage"] => self.usage(),
             ["acl", ..] => self.acl()?,
             ["query", ..] => self.queries()?,
             _ => self.catalog()?,
@@ -67,6 +69,16 @@ impl ModelRead<'_> {
             }
         }
         ModelResponse::ok(rows)
+    }
+
+    fn usage(self) -> ModelResponse {
+        let nodes = &self.model.catalog.nodes;
+        let names: Vec<String> = nodes.values().flat_map(|node| node.services.values()).map(|spec| spec.name.to_lowercase()).collect();
+        let counts = json!({"Nodes": nodes.len(), "ServiceInstances": names.len(), "Services": BTreeSet::from_iter(&names).len()});
+        match self.may.reads("operator", "") {
+            true => ModelResponse::ok(json!({"Usage": {self.call.url.param("dc").unwrap_or("dc1"): counts}})),
+            false => ModelResponse::status(403),
+        }
     }
 
     fn autopilot(self) -> ModelResponse {
