@@ -23,6 +23,7 @@ struct Target {
 
 const TARGETS: &[Target] = &[
     Target { name: "acl_rules", run: targets::acl_rules::run, seeds: targets::acl_rules::seeds, rounds: 4000 },
+    Target { name: "login", run: targets::login::run, seeds: targets::login::seeds, rounds: 2000 },
     Target { name: "auto_join", run: targets::auto_join::run, seeds: targets::auto_join::seeds, rounds: 2000 },
     Target { name: "catalog_body", run: targets::catalog_body::run, seeds: targets::catalog_body::seeds, rounds: 6000 },
     Target { name: "filter_expression", run: targets::filter_expression::run, seeds: targets::filter_expression::seeds, rounds: 3000 },
@@ -129,6 +130,11 @@ fn target(name: &str) -> &'static Target {
 #[test]
 fn registrations_of_any_bytes_are_taken_or_refused() {
     target("definition").replay();
+}
+
+#[test]
+fn everything_that_a_login_parses_is_read_or_refused() {
+    target("login").replay();
 }
 
 #[test]

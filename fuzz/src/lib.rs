@@ -12,6 +12,7 @@ pub mod gossip_packet;
 pub mod http_answer;
 pub mod keyring_file;
 pub mod kv_request_line;
+pub mod login;
 pub mod query_template;
 pub mod rpc_frame;
 pub mod sealed_datagram;

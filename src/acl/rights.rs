@@ -9,6 +9,9 @@ use crate::config::DefaultPolicy;
 use crate::model::{AclId, Index, NodeName, Timestamp, quote};
 use std::sync::Arc;
 
+/// Clients of Consul compare the whole message.
+const ANONYMOUS_HINT: &str = "The anonymous token is used implicitly when a request does not specify a token.";
+
 /// The permissions of a request. Cloning is cheap.
 #[derive(Debug, Clone)]
 pub struct Rights(Option<Arc<Restriction>>);
@@ -46,9 +49,13 @@ pub enum Denial {
 }
 
 impl Denial {
+    /// The message for an unknown token while no management token has been created.
+    pub const NOT_BOOTSTRAPPED: &str =
+        "ACL system must be bootstrapped before making any requests that require authorization: ACL not found";
+
     /// Whether `text` is a denial's message. RPCs carry denials as text so that every release understands them.
     pub fn is_text_of(text: &str) -> bool {
-        text.starts_with("Permission denied: ") || text.starts_with("ACL not found")
+        text.starts_with("Permission denied: ") || text.starts_with("ACL not found") || text == Denial::NOT_BOOTSTRAPPED
     }
 }
 
@@ -162,10 +169,10 @@ impl Restriction {
     fn denial(&self, permission: Permission, name: &[u8]) -> Denial {
         let on = if permission.resource.has_names() { format!(" on {}", quote(&String::from_utf8_lossy(name))) } else { String::new() };
         Denial::Forbidden(match &self.holder {
-            RightsHolder::Token(grant) => {
-                let hint = if grant.accessor == ANONYMOUS_TOKEN { ". This is the anonymous token: the request has none" } else { "" };
-                format!("token with AccessorID '{}' lacks permission '{permission}'{on}{hint}", grant.accessor)
+            RightsHolder::Token(grant) if grant.accessor == ANONYMOUS_TOKEN => {
+                format!("anonymous token lacks permission '{permission}'{on}. {ANONYMOUS_HINT}")
             }
+            RightsHolder::Token(grant) => format!("token with AccessorID '{}' lacks permission '{permission}'{on}", grant.accessor),
             RightsHolder::Other(who) => format!("{who} lacks permission '{permission}'{on}"),
         })
     }

@@ -105,6 +105,10 @@ struct RuleReader<'a> {
 
 impl RuleReader<'_> {
     fn resource(&mut self, word: &str, value: &ConfigTree) -> Result<(), RulesError> {
+        // Consul has retired this resource, and ignores it in policies that still have it.
+        if ["identity", "identity_prefix"].iter().any(|retired| retired.eq_ignore_ascii_case(word)) {
+            return Ok(());
+        }
         let Some((_, resource, scope)) = resource_words().find(|(known, ..)| known.eq_ignore_ascii_case(word)) else {
             let known: Vec<String> = resource_words().map(|(known, ..)| known).collect();
             return self.unknown_word(&[word], "resource", &known.iter().map(String::as_str).collect::<Vec<_>>());

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 /// Groups of commands, for their help.
 pub(super) const GROUPS: &[(&str, &str)] = &[
     ("acl", "Manages ACL tokens, policies and roles."),
-    ("acl auth-method", super::acl::NO_AUTH_METHODS),
-    ("acl binding-rule", super::acl::NO_BINDING_RULES),
+    ("acl auth-method", "Manages auth methods, which verify the bearer tokens of logins."),
+    ("acl binding-rule", "Manages binding rules, which give logins their permissions."),
     ("acl policy", "Manages policies: named sets of rules."),
     ("acl role", "Manages roles: named sets of policies."),
     ("acl templated-policy", "Shows the built-in policy templates."),
@@ -199,7 +199,7 @@ const COMMANDS: &[CliCommand] = &[
     },
     CliCommand {
         name: "keyring",
-        arguments: "",
+        arguments: "[rotate]",
         about: "Lists and rotates the gossip encryption keys.",
         example: "-list",
         flags: || [keyring::FLAGS, CLIENT_FLAGS].concat(),

@@ -81,6 +81,7 @@ pub fn found_nothing(rows: &Rows) -> bool {
         | Rows::WholeNodes(_)
         | Rows::Absent
         | Rows::Acl(_)
+        | Rows::Auth(_)
         | Rows::Grant(_)
         | Rows::CheckHistories(_)
         | Rows::Autopilot(_)

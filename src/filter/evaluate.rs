@@ -2,7 +2,7 @@
 
 use super::coerce::{boolean, integer};
 use super::fields::{self, Field, FieldType, SelectorStep};
-use super::{Expression, FieldValue, FilterError, Filterable, MAX_REGEX_BYTES, Match, Operator};
+use super::{Expression, FieldValue, FilterError, Filterable, MAX_REGEX_BYTES, Match, Operator, TextList};
 use regex::{Regex, RegexBuilder};
 
 /// How deeply groups of a regular expression may be nested.
@@ -59,6 +59,14 @@ impl BoundExpression {
         })
     }
 
+    pub(super) fn make_strict(&mut self) {
+        match self {
+            BoundExpression::Any(parts) | BoundExpression::All(parts) => parts.iter_mut().for_each(BoundExpression::make_strict),
+            BoundExpression::Not(inner) => inner.make_strict(),
+            BoundExpression::Test(test) => test.absent &= !matches!((&test.asked, test.sense), (FieldPredicate::Regex(_), Negation::Plain)),
+        }
+    }
+
     pub(super) fn takes(&self, record: &dyn Filterable) -> bool {
         match self {
             BoundExpression::Any(parts) => parts.iter().any(|part| part.takes(record)),
@@ -95,6 +103,10 @@ impl FieldTest {
                 Some(text) => self.holds(FieldValue::Text(text), rest),
                 None => self.absent,
             },
+            (FieldValue::TextsMap(map), Some((SelectorStep::Key(key), rest))) => match map.get(&**key) {
+                Some(texts) => self.holds(FieldValue::Texts(TextList::Owned(texts)), rest),
+                None => self.absent,
+            },
             (FieldValue::RecordMap(map), Some((SelectorStep::Key(key), rest))) => match map.get(key) {
                 Some(record) => self.holds(FieldValue::Record(record), rest),
                 None => self.absent,
@@ -113,6 +125,8 @@ impl FieldTest {
             (FieldPredicate::Has(asked), FieldValue::Texts(texts)) => texts.contains(asked),
             (FieldPredicate::Has(asked), FieldValue::TextMap(map)) => map.get(asked).is_some(),
             (FieldPredicate::Has(asked), FieldValue::RecordMap(map)) => map.get(asked).is_some(),
+            (FieldPredicate::Has(asked), FieldValue::TextsMap(map)) => map.contains_key(asked),
+            (FieldPredicate::Empty, FieldValue::TextsMap(map)) => map.is_empty(),
             (FieldPredicate::Empty, FieldValue::Texts(texts)) => texts.is_empty(),
             (FieldPredicate::Empty, FieldValue::TextMap(map)) => map.is_empty(),
             (FieldPredicate::Empty, FieldValue::Records(records)) => records.is_empty(),
@@ -140,6 +154,7 @@ impl FieldPredicate {
                 FieldType::Text
                 | FieldType::Texts
                 | FieldType::TextMap
+                | FieldType::TextsMap
                 | FieldType::Record(_)
                 | FieldType::Records(_)
                 | FieldType::RecordMap(_) => FieldPredicate::Text(value()),

@@ -37,11 +37,14 @@ pub enum FieldType {
     Records(&'static [Field]),
     /// A map of records.
     RecordMap(&'static [Field]),
+    /// A map of lists of strings.
+    TextsMap,
 }
 
 impl FieldType {
     fn can(self, operator: Operator) -> bool {
         match operator {
+            _ if self == FieldType::TextsMap => FieldType::TextMap.can(operator),
             Operator::Equal | Operator::NotEqual => matches!(self, FieldType::Text | FieldType::Integer | FieldType::Boolean),
             Operator::In | Operator::NotIn => {
                 matches!(self, FieldType::Text | FieldType::Texts | FieldType::TextMap | FieldType::RecordMap(_))
@@ -75,9 +78,9 @@ pub(super) fn resolve(selector: &[String], fields: &'static [Field]) -> Result<(
                 steps.push(SelectorStep::Field(field.name));
                 field.kind
             }
-            FieldType::TextMap => {
+            FieldType::TextMap | FieldType::TextsMap => {
                 steps.push(SelectorStep::Key(name.as_str().into()));
-                FieldType::Text
+                if kind == FieldType::TextMap { FieldType::Text } else { FieldType::Texts }
             }
             FieldType::RecordMap(fields) => {
                 steps.push(SelectorStep::Key(name.as_str().into()));

@@ -52,6 +52,13 @@ impl Filter {
         Ok(Filter { root: BoundExpression::compile(&expression, fields)? })
     }
 
+    /// Makes `matches` false for a key that a map lacks, as an expression that grants access needs.
+    #[must_use]
+    pub fn strict(mut self) -> Filter {
+        self.root.make_strict();
+        self
+    }
+
     /// Whether a record matches. It must have the fields that the expression was parsed for.
     pub fn takes(&self, record: &dyn Filterable) -> bool {
         self.root.takes(record)

@@ -33,6 +33,8 @@ pub enum FieldValue<'a> {
     Records(&'a dyn Records),
     /// A map of records.
     RecordMap(&'a dyn RecordMap),
+    /// A map of lists of strings.
+    TextsMap(&'a BTreeMap<String, Vec<String>>),
 }
 
 /// A borrowed list of strings.

@@ -8,6 +8,7 @@ pub mod events;
 pub mod expiry;
 pub mod federation;
 pub mod local;
+pub mod login;
 pub mod proxy;
 pub mod query;
 pub mod rate_limit;

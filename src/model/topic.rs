@@ -58,6 +58,8 @@ pub enum Table {
     AclPolicies,
     /// ACL roles.
     AclRoles,
+    /// Auth methods and binding rules.
+    AclAuth,
 }
 
 /// What commands changed, in the order they changed it.

@@ -1,6 +1,6 @@
 //! Commands of the replicated state machine. These types are stored in the Raft log and sent between agents.
 
-use super::acl::{AclCommand, AclRow};
+use super::acl::{AclCommand, AclRow, AuthRow};
 use super::autopilot::AutopilotSettings;
 use super::checks::CheckSpec;
 use super::coordinates::Located;
@@ -273,6 +273,8 @@ pub enum Reply {
     Acl(AclRow),
     /// The new key of a sequence.
     Created(Key),
+    /// The auth method or binding rule as it was written, or the token of a login.
+    Auth(AuthRow),
 }
 
 impl Reply {
@@ -282,7 +284,7 @@ impl Reply {
     /// The error message, if the command was rejected.
     pub fn settled(self) -> Result<bool, String> {
         match self {
-            Reply::Done | Reply::Locked(_) | Reply::Acl(_) | Reply::Created(_) => Ok(true),
+            Reply::Done | Reply::Locked(_) | Reply::Acl(_) | Reply::Auth(_) | Reply::Created(_) => Ok(true),
             Reply::Took(took) => Ok(took),
             Reply::Refused(text) | Reply::LockLost(text) => Err(text),
             Reply::Superseded { life } => Err(format!("the write was superseded: life {life} of its agent is over")),

@@ -45,6 +45,7 @@ impl Command {
                 | AclCommand::SetRole(..)
                 | AclCommand::DeleteRole(_),
             ) => FormatLevel::ACL,
+            Command::Acl(AclCommand::Auth(_)) => FormatLevel::IDENTITY,
             Command::NameCluster(_) | Command::Acl(AclCommand::Replicate(_)) => FormatLevel::FEDERATION,
             // Servers that do not support the level must stop participating.
             Command::RaiseFormat(level) => *level,

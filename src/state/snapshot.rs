@@ -91,7 +91,8 @@ impl SnapshotSection {
             | SnapshotSection::Piece(_)
             | SnapshotSection::Queries(_) => FormatLevel::FIRST,
             SnapshotSection::Format(level) => *level,
-            SnapshotSection::Acl(_) | SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
+            SnapshotSection::Acl(section) => section.needs(),
+            SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
             SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => FormatLevel::FEDERATION,
         }

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod archives;
 pub(crate) mod bootstrap;
+pub(crate) mod cloud_client;
 pub(crate) mod coordinates;
 pub(crate) mod federation;
 pub(crate) mod formats;

@@ -109,9 +109,10 @@ pub(super) enum AclRoute {
     Authorize,
     AgentToken,
     Replication,
-    /// An auth method or a binding rule.
     AuthMethod,
     AuthMethods,
+    BindingRule,
+    BindingRules,
     Login,
     Logout,
 }
@@ -229,21 +230,19 @@ const fn route(path: &'static str, endpoint: Endpoint, verbs: &'static [(Verb, G
     Route { path, verbs, endpoint }
 }
 
-/// The methods of a token, policy or role.
+/// The methods of one row below `/v1/acl/`.
 const ACL_ROW: &[(Verb, Guard)] = &[(Verb::Get, ACL_READ), (Verb::Put, ACL_WRITE), (Verb::Delete, ACL_WRITE)];
-/// The same for auth methods and binding rules, which are not supported.
-const NO_ACL_ROW: &[(Verb, Guard)] = &[(Verb::Get, ACL_READ), (Verb::Put, MANAGEMENT), (Verb::Delete, MANAGEMENT)];
 
 /// Sorted by path.
 pub(super) static ROUTES: &[Route] = &[
     route("/", Endpoint::Root, &[(Verb::Get, OPEN)]),
     route("/debug/pprof/", Endpoint::Profile, &[(Verb::Get, OPERATOR_READ)]),
-    route("/v1/acl/auth-method", Endpoint::Acl(AclRoute::AuthMethod), &[(Verb::Put, MANAGEMENT)]),
-    route("/v1/acl/auth-method/", Endpoint::Acl(AclRoute::AuthMethod), NO_ACL_ROW),
+    route("/v1/acl/auth-method", Endpoint::Acl(AclRoute::AuthMethod), &[(Verb::Put, ACL_WRITE)]),
+    route("/v1/acl/auth-method/", Endpoint::Acl(AclRoute::AuthMethod), ACL_ROW),
     route("/v1/acl/auth-methods", Endpoint::Acl(AclRoute::AuthMethods), &[(Verb::Get, ACL_READ)]),
-    route("/v1/acl/binding-rule", Endpoint::Acl(AclRoute::AuthMethod), &[(Verb::Put, MANAGEMENT)]),
-    route("/v1/acl/binding-rule/", Endpoint::Acl(AclRoute::AuthMethod), NO_ACL_ROW),
-    route("/v1/acl/binding-rules", Endpoint::Acl(AclRoute::AuthMethods), &[(Verb::Get, ACL_READ)]),
+    route("/v1/acl/binding-rule", Endpoint::Acl(AclRoute::BindingRule), &[(Verb::Put, ACL_WRITE)]),
+    route("/v1/acl/binding-rule/", Endpoint::Acl(AclRoute::BindingRule), ACL_ROW),
+    route("/v1/acl/binding-rules", Endpoint::Acl(AclRoute::BindingRules), &[(Verb::Get, ACL_READ)]),
     route("/v1/acl/bootstrap", Endpoint::Acl(AclRoute::Bootstrap), &[(Verb::Put, OPEN)]),
     route("/v1/acl/login", Endpoint::Acl(AclRoute::Login), &[(Verb::Post, OPEN)]),
     route("/v1/acl/logout", Endpoint::Acl(AclRoute::Logout), &[(Verb::Post, OPEN)]),

@@ -13,8 +13,8 @@ const MAX_AUTHORIZATIONS: usize = 64;
 /// IDs up to this one are reserved for built-in objects.
 const RESERVED: u128 = 0xff;
 
-const TENANCY: &[FieldSpec] = &[field("Namespace", ""), field("Partition", "")];
-const OF_ROWS: &[FieldSpec] = &[field("Description", ""), field("Hash", ""), field("CreateIndex", ""), field("ModifyIndex", "")];
+pub(super) const TENANCY: &[FieldSpec] = &[field("Namespace", ""), field("Partition", "")];
+pub(super) const OF_ROWS: &[FieldSpec] = &[field("Description", ""), field("Hash", ""), field("CreateIndex", ""), field("ModifyIndex", "")];
 const NAMED: &[FieldSpec] = &[field("ID", ""), field("Name", "")];
 const LINKS: &[FieldSpec] =
     &[field("Policies", ""), field("ServiceIdentities", ""), field("NodeIdentities", ""), field("TemplatedPolicies", "")];
@@ -42,7 +42,7 @@ static TEMPLATED: ObjectShape = ObjectShape {
     name: "ACLTemplatedPolicy",
     fields: &[&[field("TemplateID", ""), field("TemplateName", ""), field("TemplateVariables", ""), field("Datacenters", "")]],
 };
-static VARIABLES: ObjectShape = ObjectShape { name: "ACLTemplatedPolicyVariables", fields: &[&[field("Name", "")]] };
+pub(super) static VARIABLES: ObjectShape = ObjectShape { name: "ACLTemplatedPolicyVariables", fields: &[&[field("Name", "")]] };
 static BOOTSTRAP: ObjectShape = ObjectShape { name: "BootstrapRequest", fields: &[&[field("BootstrapSecret", "")]] };
 static AGENT_TOKEN: ObjectShape = ObjectShape { name: "AgentToken", fields: &[&[field("Token", "")]] };
 static QUESTION: ObjectShape = ObjectShape {
@@ -51,7 +51,7 @@ static QUESTION: ObjectShape = ObjectShape {
 };
 
 /// Why a body is rejected.
-enum BodyFault {
+pub(super) enum BodyFault {
     /// Malformed: 400.
     Unreadable(DefinitionError),
     /// Fails validation: 500, as in Consul.
@@ -65,18 +65,18 @@ impl From<DefinitionError> for BodyFault {
 }
 
 /// Decodes a body with `read`. `failed` prefixes the error for a malformed one.
-fn decode<T>(body: &[u8], failed: &str, read: impl FnOnce(&DefinitionValue) -> Result<T, BodyFault>) -> Result<T, ApiError> {
+pub(super) fn decode<T>(body: &[u8], failed: &str, read: impl FnOnce(&DefinitionValue) -> Result<T, BodyFault>) -> Result<T, ApiError> {
     bodies::parse(body).map_err(BodyFault::from).and_then(|value| read(&value)).map_err(|fault| match fault {
         BodyFault::Unreadable(error) => ApiError::bad_request(format!("{failed}: {}", error.named())),
         BodyFault::Invalid(text) => ApiError::internal(text),
     })
 }
 
-fn open<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, DefinitionError> {
+pub(super) fn open<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, DefinitionError> {
     Fields::open(value, shape, Dialect::Http, String::new())
 }
 
-fn open_row<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, DefinitionError> {
+pub(super) fn open_row<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, DefinitionError> {
     open(value, shape).and_then(|fields| bodies::refuse_enterprise(&fields).map(|()| fields))
 }
 
@@ -116,16 +116,18 @@ impl SentToken {
     }
 }
 
-/// Reads a token.
+/// Reads a new token.
 pub fn parse_token(body: &[u8]) -> Result<SentToken, ApiError> {
+    let (token, method) = parse_token_update(body)?;
+    if method.is_empty() { Ok(token) } else { Err(ApiError::internal("AuthMethod field is disallowed outside of Login")) }
+}
+
+/// Reads an existing token, and the auth method in it, which may be empty.
+pub fn parse_token_update(body: &[u8]) -> Result<(SentToken, String), ApiError> {
     decode(body, "Bad request: Token decoding failed", |value| {
         let fields = open_row(value, &TOKEN)?;
-        for (field, rule) in
-            [("Rules", "Rules cannot be specified for this token"), ("AuthMethod", "AuthMethod field is disallowed outside of Login")]
-        {
-            if !fields.text(field)?.is_empty() {
-                return Err(BodyFault::Invalid(rule.to_owned()));
-            }
+        if !fields.text("Rules")?.is_empty() {
+            return Err(BodyFault::Invalid("Rules cannot be specified for this token".to_owned()));
         }
         let (accessor, expires) = (fields.text("AccessorID")?, expiration_time(&fields)?);
         // RFC 3339 also allows `t`, `z` and a space, which Go's clients could not read back.
@@ -142,7 +144,8 @@ pub fn parse_token(body: &[u8]) -> Result<SentToken, ApiError> {
             expires,
             spelling,
         };
-        Ok(SentToken { accessor, secret: Secret::given(&fields.text("SecretID")?), spec, ttl: ttl(&fields)? })
+        let ttl = ttl(&fields, "ExpirationTTL", "Token Expiration TTL")?;
+        Ok((SentToken { accessor, secret: Secret::given(&fields.text("SecretID")?), spec, ttl }, fields.text("AuthMethod")?))
     })
 }
 
@@ -157,16 +160,16 @@ fn expiration_time(fields: &Fields<'_>) -> Result<Option<Timestamp>, DefinitionE
 }
 
 /// A negative TTL must not be treated as absent: the token would never expire.
-fn ttl(fields: &Fields<'_>) -> Result<Option<Duration>, BodyFault> {
+pub(super) fn ttl(fields: &Fields<'_>, field: &'static str, label: &str) -> Result<Option<Duration>, BodyFault> {
     let below_zero = |nanos: u64| format!("-{}", duration::format(Duration::from_nanos(nanos)));
-    let negative = match fields.given("ExpirationTTL") {
+    let negative = match fields.given(field) {
         Some(DefinitionValue::Text(text)) if text.is_empty() => return Ok(None),
         Some(DefinitionValue::Text(text)) if text.starts_with('-') => text.clone(),
         Some(DefinitionValue::Int(nanos @ ..0)) => below_zero(nanos.unsigned_abs()),
         Some(DefinitionValue::Float(nanos)) if *nanos < 0.0 => below_zero(-nanos as u64),
-        _ => return Ok(Some(fields.span("ExpirationTTL")?).filter(|ttl| !ttl.is_zero())),
+        _ => return Ok(Some(fields.span(field)?).filter(|ttl| !ttl.is_zero())),
     };
-    Err(BodyFault::Invalid(format!("Token Expiration TTL '{negative}' should be > 0")))
+    Err(BodyFault::Invalid(format!("{label} '{negative}' should be > 0")))
 }
 
 /// Reads a policy, and the ID in it, which may be empty.

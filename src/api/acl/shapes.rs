@@ -23,8 +23,14 @@ pub enum AclShape<'a> {
 
 impl Serialize for AclShape<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.write(to.serialize_map(None)?, None)
+    }
+}
+
+impl AclShape<'_> {
+    /// `method` is the auth method of a login's token.
+    pub(super) fn write<M: SerializeMap>(self, mut map: M, method: Option<&str>) -> Result<M::Ok, M::Error> {
         let (AclShape::Whole(row) | AclShape::Listed(row) | AclShape::Bootstrap(row)) = self;
-        let mut map = to.serialize_map(None)?;
         let version = match row {
             AclRow::Token(token) => {
                 if let AclShape::Bootstrap(_) = self {
@@ -36,6 +42,9 @@ impl Serialize for AclShape<'_> {
                 map.serialize_entry("Description", &token.spec.description)?;
                 links(&mut map, &token.spec.links)?;
                 map.serialize_entry("Local", &token.spec.local)?;
+                if let Some(method) = method {
+                    map.serialize_entry("AuthMethod", method)?;
+                }
                 if let Some(at) = token.spec.expires {
                     map.serialize_entry("ExpirationTime", &spelling.expires.unwrap_or_else(|| at.rfc3339()))?;
                 }

@@ -15,22 +15,26 @@ pub(super) enum AclKind {
     Token,
     Policy,
     Role,
+    AuthMethod,
+    BindingRule,
 }
 
 impl AclKind {
-    /// Its singular, plural and capitalized names, for paths and messages.
+    /// Its singular and plural in paths, and its name at the start of a sentence.
     pub const fn words(self) -> [&'static str; 3] {
         match self {
             AclKind::Token => ["token", "tokens", "Token"],
             AclKind::Policy => ["policy", "policies", "Policy"],
             AclKind::Role => ["role", "roles", "Role"],
+            AclKind::AuthMethod => ["auth-method", "auth-methods", "Auth method"],
+            AclKind::BindingRule => ["binding-rule", "binding-rules", "Binding rule"],
         }
     }
 }
 
 impl std::fmt::Display for AclKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.words()[0])
+        f.write_str(&self.words()[2].to_lowercase())
     }
 }
 
@@ -53,10 +57,17 @@ impl<'a> AclApi<'a> {
         self.args.value(name).filter(|text| !text.is_empty())
     }
 
+    pub fn required(&self, flag: &str) -> Result<&'a str, String> {
+        self.flag(flag).ok_or_else(|| format!("Missing required '-{flag}' flag"))
+    }
+
     /// Returns the response, or null if the object does not exist.
     pub fn send(&self, method: &'static str, path: &str, body: &Value) -> Result<Value, String> {
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-        let query = QueryParams::default().with_server_flags(self.args);
+        let query = QueryParams::default()
+            .with_server_flags(self.args)
+            .with_some("expanded", self.args.is_on("expanded").then_some("true"))
+            .with_some("authmethod", self.flag("method").filter(|_| method == "GET"));
         let response = self.client.send(method, &format!("/v1/acl/{}", crate::cli::client::path(path)), query, body)?;
         match response.status {
             200 => decoded(&response.body),
@@ -86,6 +97,9 @@ impl<'a> AclApi<'a> {
 
     /// Resolves a name to its ID.
     pub fn id_of(&self, kind: AclKind, name: &str) -> Result<String, String> {
+        if kind == AclKind::AuthMethod {
+            return Ok(name.to_owned());
+        }
         self.only(kind, |_, found| found.eq_ignore_ascii_case(name), format!("No such {kind} with name {name}"))
     }
 

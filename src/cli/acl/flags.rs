@@ -3,15 +3,16 @@
 use crate::cli::args::{FlagSpec, switch, value};
 use crate::cli::report::FORMAT;
 
-const UNSUPPORTED: &str = "Not supported.";
-
 pub(super) const ID: FlagSpec = value("id", "id", "ID, or a unique prefix of it.");
 pub(super) const NAME: FlagSpec = value("name", "string", "Name of the object.");
 pub(super) const DESCRIPTION: FlagSpec = value("description", "string", "Free-form description.");
 pub(super) const NO_MERGE: FlagSpec = switch("no-merge", "Clear the fields that are not given instead of keeping them.");
 pub(super) const SELF: FlagSpec = switch("self", "Show the token that this command runs with.");
 pub(super) const VARIABLE: FlagSpec = value("var", "name:value", "Variable of the templated policy.");
-pub(super) const METHOD: FlagSpec = value("method", "string", UNSUPPORTED);
+pub(super) const METHOD: FlagSpec = value("method", "name", "Name of the auth method.");
+pub(super) const TYPE: FlagSpec = value("type", "string", "Type of the auth method: jwt or kubernetes.");
+pub(super) const EXPANDED: FlagSpec = switch("expanded", "Also show the rules of all its policies, roles and identities.");
+pub(super) const TEMPLATE_FILE: FlagSpec = value("file", "file", "File with one templated policy, in HCL or JSON.");
 pub(super) const SHOWN: &[FlagSpec] = &[FORMAT, switch("meta", "Also show the hash and the Raft indexes.")];
 
 pub(super) const ACCESSOR: &[FlagSpec] =
@@ -30,7 +31,15 @@ pub(super) const GRANTS: &[FlagSpec] = &[
     value("service-identity", "service[:dc,...]", "Allow registering this service and discovering others. May be repeated."),
     value("node-identity", "node:dc", "Grant the permissions that this node's agent needs. May be repeated."),
     value("templated-policy", "name", "Templated policy to link, such as builtin/dns. See 'acl templated-policy list'."),
+    value("templated-policy-file", "file", "File with templated policies to link, in HCL or JSON."),
     VARIABLE,
+];
+
+pub(super) const TEMPLATE_UPDATE: &[FlagSpec] = &[
+    value("append-templated-policy", "name", "Add a templated policy."),
+    value("append-templated-policy-file", "file", "Add the templated policies in a file."),
+    value("replace-templated-policy", "name", "Replace the templated policies by this one."),
+    value("replace-templated-policy-file", "file", "Replace the templated policies by those in a file."),
 ];
 
 pub(super) const ROLES: &[FlagSpec] = &[
@@ -42,7 +51,7 @@ pub(super) const NEW_TOKEN: &[FlagSpec] = &[
     DESCRIPTION,
     value("accessor", "uuid", "Accessor ID, the token's public identifier.").or("random"),
     value("secret", "uuid", "Secret ID.").or("random"),
-    value("expires-ttl", "duration", "Lifetime of the token, from 1m to 24h.").or("no expiry"),
+    value("expires-ttl", "duration", "Lifetime of the token, at least 1m.").or("no expiry"),
     switch("local", "Make the token valid in this datacenter only."),
 ];
 
@@ -59,28 +68,33 @@ pub(super) const TOKEN_UPDATE: &[FlagSpec] = &[
     value("append-role-name", "name", "Add a role by name. May be repeated."),
     value("append-service-identity", "service[:dc,...]", "Add a service identity. May be repeated."),
     value("append-node-identity", "node:dc", "Add a node identity. May be repeated."),
-    value("append-templated-policy", "name", "Add a templated policy."),
-    switch("upgrade-legacy", UNSUPPORTED),
+    switch("upgrade-legacy", "Not supported."),
 ];
 
 pub(super) const AUTH_METHOD: &[FlagSpec] = &[
     NAME,
     DESCRIPTION,
-    value("type", "string", UNSUPPORTED),
-    value("config", "string", UNSUPPORTED),
-    value("display-name", "string", UNSUPPORTED),
-    value("max-token-ttl", "duration", UNSUPPORTED),
-    value("token-locality", "string", UNSUPPORTED),
-    value("kubernetes-host", "url", UNSUPPORTED),
-    value("kubernetes-ca-cert", "pem", UNSUPPORTED),
-    value("kubernetes-service-account-jwt", "jwt", UNSUPPORTED),
+    TYPE,
+    value("config", "json", "Configuration of the type. @FILE reads a file, - reads standard input."),
+    value("display-name", "string", "Name for user interfaces."),
+    value("max-token-ttl", "duration", "Lifetime of its tokens, at least 1m.").or("no expiry"),
+    value("token-locality", "string", "Where its tokens are valid: local or global.").or("local"),
+    value("kubernetes-host", "url", "Address of the Kubernetes API server."),
+    value("kubernetes-ca-cert", "pem", "CA certificate of the API server. @FILE reads a file."),
+    value("kubernetes-service-account-jwt", "jwt", "Token that may review other tokens. @FILE reads a file."),
 ];
-pub(super) const BINDING_RULE: &[FlagSpec] =
-    &[value("bind-type", "string", UNSUPPORTED), value("bind-name", "string", UNSUPPORTED), value("selector", "string", UNSUPPORTED)];
+
+pub(super) const BINDING_RULE: &[FlagSpec] = &[
+    value("bind-type", "string", "What to link: service, node, role, policy or templated-policy.").or("service"),
+    value("bind-name", "string", "Name to link. ${VARIABLE} stands for a value of the verified identity."),
+    value("bind-vars", "name=value", "Variable of the templated policy. It may contain ${VARIABLE} too."),
+    value("selector", "expression", "Filter for the identities that the rule applies to.").or("all"),
+];
 
 pub(super) const LOGIN: &[FlagSpec] = &[
     METHOD,
-    value("token-sink-file", "file", UNSUPPORTED),
-    value("bearer-token-file", "file", UNSUPPORTED),
-    value("meta", "key=value", UNSUPPORTED),
+    TYPE,
+    value("token-sink-file", "file", "File to write the new token's secret to, with mode 0600."),
+    value("bearer-token-file", "file", "File with the JWT to log in with."),
+    value("meta", "key=value", "Metadata for the token's description. May be repeated."),
 ];

@@ -1,6 +1,9 @@
 //! The flags that give a token or role its policies, roles and identities.
 
 use super::api::{AclApi, AclKind, items, text};
+use crate::config::definition::DefinitionValue;
+use crate::config::{ConfigTree, parse_hcl_or_json};
+use crate::model::decode_text;
 use serde_json::{Value, json};
 
 /// For each list of a token or role: its field, the flags that fill it, and its `-merge-*` flag.
@@ -9,7 +12,7 @@ const LISTS: [(&str, &[&str], &str); 5] = [
     ("Roles", &["role-name", "role-id"], "merge-roles"),
     ("ServiceIdentities", &["service-identity"], "merge-service-identities"),
     ("NodeIdentities", &["node-identity"], "merge-node-identities"),
-    ("TemplatedPolicies", &["templated-policy"], ""),
+    ("TemplatedPolicies", &["templated-policy", "templated-policy-file"], ""),
 ];
 
 /// Whether `row` grants no permissions.
@@ -22,11 +25,18 @@ pub(super) fn apply(api: &AclApi<'_>, kind: AclKind, row: &mut Value) -> Result<
     for (list, flags, merge) in LISTS {
         let of_flags = |prefix: &str| -> Result<Vec<Value>, String> {
             let given = api.args.flags.iter().filter_map(|(flag, value)| Some((flag.strip_prefix(prefix)?, value)));
-            given.filter(|(flag, _)| flags.contains(flag)).map(|(flag, value)| grant(api, flag, value)).collect()
+            let each = given.filter(|(flag, _)| flags.contains(flag)).map(|(flag, value)| match flag {
+                "templated-policy-file" => templates_in(value),
+                _ => grant(api, flag, value).map(|one| vec![one]),
+            });
+            Ok(each.collect::<Result<Vec<_>, _>>()?.concat())
         };
-        let (named, appended) = (of_flags("")?, of_flags("append-")?);
-        let keeps = named.is_empty() || kind == AclKind::Role || api.args.is_on(merge);
-        let new = [named, appended].concat();
+        let (named, appended, replacing) = (of_flags("")?, of_flags("append-")?, of_flags("replace-")?);
+        if !appended.is_empty() && !replacing.is_empty() {
+            return Err("Cannot use the -append-templated-policy flags together with the -replace-templated-policy flags".to_owned());
+        }
+        let keeps = replacing.is_empty() && (named.is_empty() || kind == AclKind::Role || api.args.is_on(merge));
+        let new = [named, appended, replacing].concat();
         if !new.is_empty() {
             // A service identity that is given again replaces the old one's datacenters.
             let is_renewed = |old: &Value| new.iter().any(|one| !one["ServiceName"].is_null() && one["ServiceName"] == old["ServiceName"]);
@@ -64,4 +74,25 @@ pub(super) fn variables(api: &AclApi<'_>) -> Result<Value, String> {
         Some((variable, value)) if variable.eq_ignore_ascii_case("name") => Ok(json!({"Name": value})),
         Some(_) | None => Err(format!("Malformed -var argument: {given:?}; it has the form name:VALUE")),
     }
+}
+
+/// The templated policies in a file of HCL or JSON. The server validates their names and variables.
+pub(super) fn templates_in(file: &str) -> Result<Vec<Value>, String> {
+    fn blocks(value: &ConfigTree) -> &[ConfigTree] {
+        if let ConfigTree::List(repeated) = value { repeated } else { std::slice::from_ref(value) }
+    }
+    let source = std::fs::read(file).map_err(|why| why.to_string()).and_then(|bytes| decode_text(bytes).map_err(|why| why.to_string()));
+    let tree = source.and_then(|source| parse_hcl_or_json(&source)).map_err(|why| format!("Error loading {file}: {why}"))?;
+    let rule = r#"it must have blocks such as TemplatedPolicy "builtin/service" { Name = "web" }"#;
+    let mut found = Vec::new();
+    for (key, block) in tree.iter().flat_map(|(key, value)| blocks(value).iter().map(move |block| (key, block))) {
+        let (ConfigTree::Object(templates), true) = (block, key.eq_ignore_ascii_case("TemplatedPolicy")) else {
+            return Err(format!("Error loading {file}: unexpected {key:?}; {rule}"));
+        };
+        for (name, uses) in templates {
+            let uses = Some(blocks(uses)).filter(|uses| !uses.is_empty()).unwrap_or(&[ConfigTree::Null]);
+            found.extend(uses.iter().map(|variables| json!({"TemplateName": name, "TemplateVariables": DefinitionValue::from(variables)})));
+        }
+    }
+    if found.is_empty() { Err(format!("Error loading {file}: {rule}")) } else { Ok(found) }
 }

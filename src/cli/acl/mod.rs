@@ -1,6 +1,8 @@
-//! `acl`: tokens, policies and roles, and why a request is denied.
+//! `acl`: tokens, policies, roles and auth methods, and why a request is denied.
 
 mod api;
+mod auth;
+mod expanded;
 mod flags;
 mod grants;
 mod others;
@@ -12,11 +14,8 @@ use super::args::FlagSpec;
 use super::call::{Action, CliCommand, Invocation};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
 use super::report::{CommandResult, FORMAT};
-use api::AclKind::{Policy, Role, Token};
-use flags::{ACCESSOR, DESCRIPTION, GRANTS, ID, NAME, NEW_TOKEN, NO_MERGE, POLICY, ROLES, SHOWN, TOKEN_UPDATE};
-
-pub(super) const NO_AUTH_METHODS: &str = "Not supported: Muster has no auth methods.";
-pub(super) const NO_BINDING_RULES: &str = "Not supported: Muster has no binding rules.";
+use api::AclKind::{AuthMethod, BindingRule, Policy, Role, Token};
+use flags::{ACCESSOR, DESCRIPTION, GRANTS, ID, NAME, NEW_TOKEN, NO_MERGE, POLICY, ROLES, SHOWN, TEMPLATE_UPDATE, TOKEN_UPDATE};
 
 const fn command(
     name: &'static str,
@@ -36,55 +35,55 @@ fn with(own: &[&[FlagSpec]]) -> Vec<FlagSpec> {
 pub(super) const COMMANDS: &[CliCommand] = &[
     command(
         "acl auth-method create",
-        NO_AUTH_METHODS,
-        "-name=k8s -type=kubernetes",
+        "Creates an auth method.",
+        "-name=nomad -type=jwt -config='{\"JWKSURL\":\"https://nomad.example/.well-known/jwks.json\"}'",
         || with(&[flags::AUTH_METHOD, SHOWN]),
-        |call| others::create_absent(call, "auth-method", &["type", "name"]),
+        |call| rows::create(call, AuthMethod),
     ),
     command(
         "acl auth-method delete",
-        NO_AUTH_METHODS,
-        "-name=k8s",
+        "Deletes an auth method with its binding rules and tokens.",
+        "-name=nomad",
         || with(&[&[NAME]]),
-        |call| others::delete_absent(call, "auth-method", "name"),
+        |call| rows::delete(call, AuthMethod),
     ),
-    command("acl auth-method list", NO_AUTH_METHODS, "", || with(&[SHOWN]), |call| others::list_absent(call, "auth-method")),
-    command("acl auth-method read", NO_AUTH_METHODS, "-name=k8s", || with(&[&[NAME], SHOWN]), others::read_auth_method),
+    command("acl auth-method list", "Lists the auth methods.", "", || with(&[SHOWN]), |call| rows::list(call, AuthMethod)),
+    command(
+        "acl auth-method read",
+        "Shows an auth method.",
+        "-name=nomad",
+        || with(&[&[NAME], SHOWN]),
+        |call| rows::read(call, AuthMethod),
+    ),
     command(
         "acl auth-method update",
-        NO_AUTH_METHODS,
-        "-name=k8s -description=pods",
+        "Updates an auth method.",
+        "-name=nomad -max-token-ttl=8h",
         || with(&[flags::AUTH_METHOD, &[NO_MERGE], SHOWN]),
-        others::update_auth_method,
+        |call| rows::update(call, AuthMethod),
     ),
     command(
         "acl binding-rule create",
-        NO_BINDING_RULES,
-        "-method=k8s -bind-name=web",
+        "Creates a binding rule.",
+        "-method=nomad -bind-name=web",
         || with(&[&[flags::METHOD, DESCRIPTION], flags::BINDING_RULE, SHOWN]),
-        |call| others::create_absent(call, "binding-rule", &["method", "bind-name"]),
+        |call| rows::create(call, BindingRule),
     ),
-    command(
-        "acl binding-rule delete",
-        NO_BINDING_RULES,
-        "-id=5f3e",
-        || with(&[&[ID]]),
-        |call| others::delete_absent(call, "binding-rule", "id"),
-    ),
+    command("acl binding-rule delete", "Deletes a binding rule.", "-id=5f3e", || with(&[&[ID]]), |call| rows::delete(call, BindingRule)),
     command(
         "acl binding-rule list",
-        NO_BINDING_RULES,
+        "Lists the binding rules.",
         "",
         || with(&[&[flags::METHOD], SHOWN]),
-        |call| others::list_absent(call, "binding-rule"),
+        |call| rows::list(call, BindingRule),
     ),
-    command("acl binding-rule read", NO_BINDING_RULES, "-id=5f3e", || with(&[&[ID], SHOWN]), others::read_binding_rule),
+    command("acl binding-rule read", "Shows a binding rule.", "-id=5f3e", || with(&[&[ID], SHOWN]), |call| rows::read(call, BindingRule)),
     command(
         "acl binding-rule update",
-        NO_BINDING_RULES,
+        "Updates a binding rule.",
         "-id=5f3e -bind-name=db",
         || with(&[&[ID, DESCRIPTION, NO_MERGE], flags::BINDING_RULE, SHOWN]),
-        others::update_binding_rule,
+        |call| rows::update(call, BindingRule),
     ),
     CliCommand {
         arguments: "[SECRET_FILE|-]",
@@ -127,7 +126,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         "acl role update",
         "Updates a role, adding the given policies and identities.",
         "-id=5f3e -service-identity=web",
-        || with(&[&[ID, NAME, DESCRIPTION, NO_MERGE], GRANTS, SHOWN]),
+        || with(&[&[ID, NAME, DESCRIPTION, NO_MERGE], GRANTS, TEMPLATE_UPDATE, SHOWN]),
         |call| rows::update(call, Role),
     ),
     CliCommand {
@@ -139,7 +138,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         "acl templated-policy preview",
         "Shows the policy that a template expands to.",
         "-name=builtin/service -var=name:web",
-        || with(&[&[NAME, flags::VARIABLE, FORMAT]]),
+        || with(&[&[NAME, flags::VARIABLE, flags::TEMPLATE_FILE, FORMAT]]),
         others::preview_template,
     ),
     command(
@@ -165,12 +164,18 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     ),
     command("acl token delete", "Revokes a token.", "-id=5f3e", || with(&[ACCESSOR]), |call| rows::delete(call, Token)),
     command("acl token list", "Lists the tokens.", "", || with(&[SHOWN]), |call| rows::list(call, Token)),
-    command("acl token read", "Shows a token.", "-id=5f3e", || with(&[ACCESSOR, &[flags::SELF], SHOWN]), |call| rows::read(call, Token)),
+    command(
+        "acl token read",
+        "Shows a token.",
+        "-id=5f3e",
+        || with(&[ACCESSOR, &[flags::SELF, flags::EXPANDED], SHOWN]),
+        |call| rows::read(call, Token),
+    ),
     command(
         "acl token update",
         "Updates a token, replacing the given policies, roles or identities.",
         "-id=5f3e -append-policy-name=app",
-        || with(&[ACCESSOR, TOKEN_UPDATE, GRANTS, ROLES, SHOWN]),
+        || with(&[ACCESSOR, TOKEN_UPDATE, GRANTS, TEMPLATE_UPDATE, ROLES, SHOWN]),
         |call| rows::update(call, Token),
     ),
     CliCommand {
@@ -197,9 +202,10 @@ pub(super) const COMMANDS: &[CliCommand] = &[
 
 pub(super) const LOGIN: CliCommand = command(
     "login",
-    NO_AUTH_METHODS,
+    "Exchanges a JWT for an ACL token.",
     "-method=k8s -bearer-token-file=agent.token -token-sink-file=new.token",
     || with(&[flags::LOGIN]),
-    others::login,
+    auth::login,
 );
-pub(super) const LOGOUT: CliCommand = command("logout", NO_AUTH_METHODS, "-token-file=agent.token", || with(&[]), others::logout);
+pub(super) const LOGOUT: CliCommand =
+    command("logout", "Revokes the token of a login.", "-token-file=agent.token", || with(&[]), auth::logout);

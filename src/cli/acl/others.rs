@@ -1,4 +1,4 @@
-//! The smaller `acl` commands: bootstrap, agent tokens, templates, legacy rules, and stubs for unsupported features.
+//! The smaller `acl` commands: bootstrap, agent tokens, templates and legacy rules.
 
 use super::api::{AclApi, AclKind, content, text};
 use super::{grants, print};
@@ -68,8 +68,14 @@ pub(super) fn read_template(call: &Invocation<'_>) -> CommandResult {
 
 pub(super) fn preview_template(call: &Invocation<'_>) -> CommandResult {
     let api = AclApi::of(call)?;
-    let path = format!("templated-policy/preview/{}", api.flag("name").ok_or("Must specify the -name parameter")?);
-    let policy = api.send("POST", &path, &grants::variables(&api)?).map_err(|why| format!("Failed to generate the preview: {why}"))?;
+    let (name, variables) = match (api.flag("name"), api.flag("file").map(grants::templates_in).transpose()?.as_deref()) {
+        (Some(name), None) => (name.to_owned(), grants::variables(&api)?),
+        (None, Some([one])) if api.flag("var").is_none() => (text(&one["TemplateName"]).to_owned(), one["TemplateVariables"].clone()),
+        (_, Some(_)) => return Err("-file must hold one templated policy, and cannot be used with -name or -var".to_owned()),
+        (None, None) => return Err("Must specify the -name parameter".to_owned()),
+    };
+    let path = format!("templated-policy/preview/{name}");
+    let policy = api.send("POST", &path, &variables).map_err(|why| format!("Failed to generate the preview: {why}"))?;
     Ok(print::one(&api, AclKind::Policy, policy))
 }
 
@@ -90,74 +96,4 @@ pub(super) fn translate_rules(call: &Invocation<'_>) -> CommandResult {
         format!("{}_prefix {} {{\n  policy = \"{}\"\n{intentions}}}", rule.resource.as_str(), quote(&rule.name), rule.disposition.as_str())
     });
     Ok(Report::line(blocks.collect::<Vec<_>>().join("\n\n")))
-}
-
-/// `kind` is `auth-method` or `binding-rule`, here and below.
-pub(super) fn list_absent(call: &Invocation<'_>, kind: &str) -> CommandResult {
-    let api = AclApi::of(call)?;
-    let rows = api.get(&format!("{kind}s")).map_err(|why| format!("Failed to retrieve the {} list: {why}", kind.replace('-', " ")))?;
-    Ok(if api.format == OutputFormat::Json { print::json(&rows) } else { Report::default() })
-}
-
-pub(super) fn create_absent(call: &Invocation<'_>, kind: &str, needed: &[&str]) -> CommandResult {
-    let api = AclApi::of(call)?;
-    needed.iter().try_for_each(|flag| required(&api, flag).map(drop))?;
-    let created = api.send("PUT", kind, &json!({}));
-    created.map(|row| print::json(&row)).map_err(|why| format!("Failed to create new {}: {why}", kind.replace('-', " ")))
-}
-
-fn required<'a>(api: &AclApi<'a>, flag: &str) -> Result<&'a str, String> {
-    api.flag(flag).ok_or_else(|| format!("Missing required '-{flag}' flag"))
-}
-
-/// As in Consul, deleting a missing object succeeds.
-pub(super) fn delete_absent(call: &Invocation<'_>, kind: &str, flag: &str) -> CommandResult {
-    let (api, words) = (AclApi::of(call)?, kind.replace('-', " "));
-    let name = api.flag(flag).ok_or_else(|| format!("Must specify the -{flag} parameter"))?;
-    api.send("DELETE", &format!("{kind}/{name}"), &Value::Null).map_err(|why| format!("Error deleting {words} {name:?}: {why}"))?;
-    Ok(Report::line(format!("{}{} {name:?} deleted successfully", words[..1].to_uppercase(), &words[1..])))
-}
-
-pub(super) fn update_auth_method(call: &Invocation<'_>) -> CommandResult {
-    AclApi::of(call)?.flag("name").ok_or("Cannot update an auth method without specifying the -name parameter")?;
-    read_auth_method(call).and(Err("Auth methods cannot be changed with Muster".to_owned()))
-}
-
-pub(super) fn update_binding_rule(call: &Invocation<'_>) -> CommandResult {
-    AclApi::of(call)?.flag("id").ok_or("Cannot update a binding rule without specifying the -id parameter")?;
-    read_binding_rule(call).and(Err("Binding rules cannot be changed with Muster".to_owned()))
-}
-
-pub(super) fn read_auth_method(call: &Invocation<'_>) -> CommandResult {
-    read_absent(call, "auth-method", "name", "Auth method not found with name")
-}
-
-pub(super) fn read_binding_rule(call: &Invocation<'_>) -> CommandResult {
-    read_absent(call, "binding-rule", "id", "Binding rule not found with ID")
-}
-
-fn read_absent(call: &Invocation<'_>, kind: &str, flag: &str, not_found: &str) -> CommandResult {
-    let api = AclApi::of(call)?;
-    let name = api.flag(flag).ok_or_else(|| format!("Must specify the -{flag} parameter"))?;
-    match api.get(&format!("{kind}/{name}")).map_err(|why| format!("Error reading {} {name:?}: {why}", kind.replace('-', " ")))? {
-        Value::Null => Err(format!("{not_found} {name:?}")),
-        row => Ok(print::json(&row)),
-    }
-}
-
-pub(super) fn login(call: &Invocation<'_>) -> CommandResult {
-    let api = AclApi::of(call)?;
-    let (method, _, bearer) = (required(&api, "method")?, required(&api, "token-sink-file")?, required(&api, "bearer-token-file")?);
-    if content(call, &format!("@{bearer}"))?.trim().is_empty() {
-        return Err(format!("No bearer token found in {bearer}"));
-    }
-    let refusal = api.send("POST", "login", &json!({"AuthMethod": method})).err();
-    Err(format!("Error logging in: {}", refusal.as_deref().unwrap_or("Muster has no auth methods")))
-}
-
-pub(super) fn logout(call: &Invocation<'_>) -> CommandResult {
-    AclApi::of(call)?
-        .send("POST", "logout", &Value::Null)
-        .map(|_| Report::default())
-        .map_err(|why| format!("Error destroying token: {why}"))
 }

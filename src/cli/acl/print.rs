@@ -1,4 +1,4 @@
-//! Prints tokens, policies and roles in Consul's layout, which scripts parse.
+//! Prints ACL objects in Consul's layout, which scripts parse.
 
 use super::api::{AclApi, AclKind, items, text};
 use crate::api::from_base64;
@@ -9,16 +9,20 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 /// The order of fields in JSON. A token begins with the last two.
-const FIELDS: &str = "AccessorID SecretID ID Name ServiceName NodeName TemplateName TemplateVariables Schema Template Description Rules \
-    Datacenter Datacenters Policies Roles ServiceIdentities NodeIdentities TemplatedPolicies Local ExpirationTime CreateTime Hash Legacy \
-    CreateIndex ModifyIndex";
+const FIELDS: &str = "AccessorID SecretID ID Name Type DisplayName ServiceName NodeName TemplateName TemplateVariables Schema Template \
+    Description Rules Datacenter Datacenters Policies Roles ServiceIdentities NodeIdentities TemplatedPolicies Local AuthMethod Selector \
+    BindType BindName BindVars MaxTokenTTL TokenLocality Config ExpirationTime CreateTime Hash Legacy CreateIndex ModifyIndex";
 
 pub(super) fn one(api: &AclApi<'_>, kind: AclKind, row: Value) -> Report {
     if api.format == OutputFormat::Json {
         return json(&completed(kind, row));
     }
     let block = lines(api, kind, &row).concat();
-    Report::line(if kind == AclKind::Policy { format!("{block}Rules:\n{}", text(&row["Rules"])) } else { block })
+    Report::line(match kind {
+        AclKind::Policy => format!("{block}Rules:\n{}", text(&row["Rules"])),
+        AclKind::AuthMethod => format!("{block}Config:\n{:#}", row["Config"]),
+        AclKind::Token | AclKind::Role | AclKind::BindingRule => block,
+    })
 }
 
 pub(super) fn list(api: &AclApi<'_>, kind: AclKind, rows: &Value) -> Report {
@@ -28,9 +32,10 @@ pub(super) fn list(api: &AclApi<'_>, kind: AclKind, rows: &Value) -> Report {
     }
     let block = |row: &Value| match kind {
         AclKind::Token => lines(api, kind, row).concat(),
-        AclKind::Policy | AclKind::Role => {
-            let indented = lines(api, kind, row).into_iter().filter(|line| !line.starts_with("Name:")).map(|line| format!("   {line}"));
-            format!("{}:\n{}", text(&row["Name"]), indented.collect::<String>())
+        AclKind::Policy | AclKind::Role | AclKind::AuthMethod | AclKind::BindingRule => {
+            let title = if kind == AclKind::BindingRule { "ID" } else { "Name" };
+            let indented = lines(api, kind, row).into_iter().filter(|line| !line.starts_with(title)).map(|line| format!("   {line}"));
+            format!("{}:\n{}", text(&row[title]), indented.collect::<String>())
         }
     };
     match api.format {
@@ -61,19 +66,37 @@ fn lines(api: &AclApi<'_>, kind: AclKind, row: &Value) -> Vec<String> {
     let time = |label, field: &str| (label, row.get(field).map(|time| text(time).replace('T', " ").replace('Z', " +0000 UTC")));
     let mut fields = match kind {
         AclKind::Token => {
+            let method = ("Auth Method", plain("AuthMethod").1.map(|name| format!("{name} (Namespace: )")));
             let times = [time("Create Time", "CreateTime"), time("Expiration Time", "ExpirationTime"), plain("Legacy")];
-            ["AccessorID", "SecretID", "Description", "Local"].map(plain).into_iter().chain(times).collect()
+            ["AccessorID", "SecretID", "Description", "Local"].map(plain).into_iter().chain([method]).chain(times).collect()
         }
         AclKind::Policy => vec![plain("ID"), plain("Name"), plain("Description"), ("Datacenters", Some(datacenters(row, "")))],
+        AclKind::AuthMethod => {
+            let description = ("Description", Some(text(&row["Description"]).to_owned()));
+            vec![plain("Name"), plain("Type"), plain("DisplayName"), description, plain("MaxTokenTTL"), plain("TokenLocality")]
+        }
+        AclKind::BindingRule => {
+            let variables = ("BindVars", row["BindVars"]["name"].as_str().map(|name| format!("name={name}")));
+            vec![plain("ID"), plain("AuthMethod"), plain("Description"), plain("BindType"), plain("BindName"), variables, plain("Selector")]
+        }
         AclKind::Role => vec![plain("ID"), plain("Name"), plain("Description")],
     };
     if api.args.is_on("meta") {
-        let hash = from_base64(text(&row["Hash"])).ok().map(|bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect());
+        let hash = row
+            .get("Hash")
+            .and_then(|hash| from_base64(text(hash)).ok())
+            .map(|bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect());
         fields.extend([("Hash", hash), ("Create Index", plain("CreateIndex").1), ("Modify Index", plain("ModifyIndex").1)]);
     }
-    let width = if kind == AclKind::Token { 18 } else { 14 };
+    let width = match kind {
+        AclKind::Token => 18,
+        AclKind::AuthMethod => 15,
+        AclKind::Policy | AclKind::Role | AclKind::BindingRule => 14,
+    };
     let fields = fields.into_iter().filter_map(|(label, value)| Some(format!("{:width$}{}", format!("{label}:"), value?)));
-    fields.chain(grants(row)).map(|line| format!("{}\n", visible(&line))).collect()
+    let (links, tree) =
+        if row.get("ExpandedPolicies").is_some() { (Vec::new(), super::expanded::lines(row)) } else { (grants(row), Vec::new()) };
+    fields.chain(links).map(|line| format!("{}\n", visible(&line))).chain(tree).collect()
 }
 
 fn grants(row: &Value) -> Vec<String> {
@@ -101,7 +124,7 @@ fn grants(row: &Value) -> Vec<String> {
     lines
 }
 
-fn datacenters(of: &Value, none: &str) -> String {
+pub(super) fn datacenters(of: &Value, none: &str) -> String {
     let names: Vec<&str> = items(&of["Datacenters"]).iter().map(text).collect();
     if names.is_empty() { none.to_owned() } else { names.join(", ") }
 }

@@ -1,7 +1,7 @@
-//! Creates, reads, changes, deletes and lists tokens, policies and roles. The messages are Consul's.
+//! Creates, reads, changes, deletes and lists the rows of every [`AclKind`]. The messages are Consul's.
 
 use super::api::{AclApi, AclKind, content, text};
-use super::{grants, print};
+use super::{auth, grants, print};
 use crate::cli::call::Invocation;
 use crate::cli::report::{CommandResult, Report};
 use serde_json::{Value, json};
@@ -13,17 +13,23 @@ fn connect<'a>(call: &'a Invocation<'_>) -> Result<AclApi<'a>, String> {
 
 pub(super) fn create(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let api = connect(call)?;
-    if kind != AclKind::Token && api.flag("name").is_none() {
+    let needed: &[&str] = match kind {
+        AclKind::AuthMethod => &["type", "name"],
+        AclKind::BindingRule => &["method", "bind-name"],
+        AclKind::Token | AclKind::Policy | AclKind::Role => &[],
+    };
+    needed.iter().try_for_each(|flag| api.required(flag).map(drop))?;
+    if matches!(kind, AclKind::Policy | AclKind::Role) && api.flag("name").is_none() {
         return Err(format!("Missing require '-name' flag\n'muster acl {kind} create -help' lists its flags"));
     }
     let row = with_flags(call, &api, kind, json!({}))?;
-    if kind != AclKind::Policy && grants::is_empty(&row) {
+    if matches!(kind, AclKind::Token | AclKind::Role) && grants::is_empty(&row) {
         let roles = if kind == AclKind::Token { "-role-name, -role-id, " } else { "" };
         return Err(format!(
             "Cannot create a {kind} without specifying -policy-name, -policy-id, {roles}-service-identity, or -node-identity at least once"
         ));
     }
-    let created = api.send("PUT", &kind.to_string(), &row).map_err(|why| format!("Failed to create new {kind}: {why}"))?;
+    let created = api.send("PUT", kind.words()[0], &row).map_err(|why| format!("Failed to create new {kind}: {why}"))?;
     Ok(print::one(&api, kind, created))
 }
 
@@ -44,7 +50,8 @@ pub(super) fn update(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let api = connect(call)?;
     let id = match kind {
         AclKind::Policy => selected(&api, kind)?.ok_or_else(|| nothing_selected(kind))?,
-        AclKind::Token | AclKind::Role => id_to_update(&api, kind)?,
+        AclKind::AuthMethod => selected(&api, kind)?.ok_or("Cannot update an auth method without specifying the -name parameter")?,
+        AclKind::Token | AclKind::Role | AclKind::BindingRule => id_to_update(&api, kind)?,
     };
     let before = fetch(&api, kind, &id)?;
     if call.args.is_on("upgrade-legacy") {
@@ -53,10 +60,10 @@ pub(super) fn update(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let kept = match (call.args.is_on("no-merge"), kind) {
         (false, _) => before.clone(),
         (true, AclKind::Token) => json!({"Local": before["Local"]}),
-        (true, AclKind::Policy | AclKind::Role) => json!({}),
+        (true, _) => json!({}),
     };
     let row = with_flags(call, &api, kind, kept)?;
-    let after = api.send("PUT", &format!("{kind}/{id}"), &row).map_err(|why| format!("Error updating {kind} {id:?}: {why}"))?;
+    let after = api.send("PUT", &path(kind, &id), &row).map_err(|why| format!("Error updating {kind} {id:?}: {why}"))?;
     let lost = grants::lost(&before, &after).join(", ");
     let lost_rules = !text(&before["Rules"]).trim().is_empty() && text(&after["Rules"]).trim().is_empty();
     let mut report = print::one(&api, kind, after);
@@ -73,7 +80,7 @@ pub(super) fn delete(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let api = connect(call)?;
     let missing = if kind == AclKind::Role { "Must specify the -id or -name parameters" } else { nothing_selected(kind) };
     let id = selected(&api, kind)?.ok_or(missing)?;
-    api.send("DELETE", &format!("{kind}/{id}"), &Value::Null).map_err(|why| format!("Error deleting {kind} {id:?}: {why}"))?;
+    api.send("DELETE", &path(kind, &id), &Value::Null).map_err(|why| format!("Error deleting {kind} {id:?}: {why}"))?;
     Ok(Report::line(format!("{} {id:?} deleted successfully", kind.words()[2])))
 }
 
@@ -105,12 +112,21 @@ fn id_to_update(api: &AclApi<'_>, kind: AclKind) -> Result<String, String> {
 }
 
 fn nothing_selected(kind: AclKind) -> &'static str {
-    if kind == AclKind::Token { "Must specify the -id parameter" } else { "Must specify either the -id or -name parameters" }
+    match kind {
+        AclKind::Token | AclKind::BindingRule => "Must specify the -id parameter",
+        AclKind::AuthMethod => "Must specify the -name parameter",
+        AclKind::Policy | AclKind::Role => "Must specify either the -id or -name parameters",
+    }
+}
+
+fn path(kind: AclKind, id: &str) -> String {
+    format!("{}/{id}", kind.words()[0])
 }
 
 fn fetch(api: &AclApi<'_>, kind: AclKind, id: &str) -> Result<Value, String> {
-    let row = api.get(&format!("{kind}/{id}")).map_err(|why| format!("Error reading {kind} {id:?}: {why}"))?;
-    Some(row).filter(Value::is_object).ok_or_else(|| format!("{} not found with ID {id:?}", kind.words()[2]))
+    let row = api.get(&path(kind, id)).map_err(|why| format!("Error reading {kind} {id:?}: {why}"))?;
+    let key = if kind == AclKind::AuthMethod { "name" } else { "ID" };
+    Some(row).filter(Value::is_object).ok_or_else(|| format!("{} not found with {key} {id:?}", kind.words()[2]))
 }
 
 /// Applies all flags to `row`.
@@ -121,6 +137,14 @@ fn with_flags(call: &Invocation<'_>, api: &AclApi<'_>, kind: AclKind, mut row: V
         ("accessor", "AccessorID"),
         ("secret", "SecretID"),
         ("expires-ttl", "ExpirationTTL"),
+        ("type", "Type"),
+        ("display-name", "DisplayName"),
+        ("max-token-ttl", "MaxTokenTTL"),
+        ("token-locality", "TokenLocality"),
+        ("method", "AuthMethod"),
+        ("selector", "Selector"),
+        ("bind-type", "BindType"),
+        ("bind-name", "BindName"),
     ];
     for (flag, field) in texts {
         if let Some(value) = call.args.value(flag) {
@@ -136,6 +160,7 @@ fn with_flags(call: &Invocation<'_>, api: &AclApi<'_>, kind: AclKind, mut row: V
     if call.args.is_on("local") {
         row["Local"] = true.into();
     }
+    auth::apply(call, api, kind, &mut row)?;
     grants::apply(api, kind, &mut row)?;
     Ok(row)
 }

@@ -34,7 +34,7 @@ fn the_first_screen_fits_a_terminal_and_names_every_supported_command() {
     let named: Vec<&str> = rows.flat_map(|(name, rest)| if name.ends_with(':') { rest.trim() } else { name }.split(", ")).collect();
     let supported: Vec<&str> = children("").into_iter().filter(|(_, about)| !about.starts_with("Not supported")).map(|row| row.0).collect();
     assert!(named.len() == supported.len() && supported.iter().all(|name| named.contains(name)), "{help}");
-    assert!(out(&Fake::default().line("acl -h")).contains("auth-method       Not supported"));
+    assert!(out(&Fake::default().line("acl -h")).contains("auth-method       Manages auth methods"));
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! ACL filtering: removes the rows that a token may not read.
 
 use crate::acl::{Resource, Rights};
+use crate::logic::login::hide_credentials;
 use crate::logic::query::{Instance, Rows, VisibleRows, WholeNode};
 use crate::model::Secret;
 use crate::state::TxnReply;
-use crate::state::acl::AclRow;
+use crate::state::acl::{AclRow, AuthRow};
 use crate::state::checks::Check;
 use crate::state::nodes::Node;
 use crate::state::services::Service;
@@ -41,7 +42,7 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
         Rows::Sessions(sessions) => keep(sessions, |session| rights.allows(Resource::Session.read(), session.spec.node.as_str())),
         Rows::Located(located) => keep(located, |row| sees.node_name(row.node.as_str())),
         Rows::Txn(reply) => filter_txn(reply, rights),
-        Rows::PreparedQueries(_) | Rows::Acl(_) if manages() => false,
+        Rows::PreparedQueries(_) | Rows::Acl(_) | Rows::Auth(_) if manages() => false,
         Rows::PreparedQueries(queries) => {
             queries.retain(|query| query.spec.is_named());
             let lost = keep(queries, |query| rights.allows(Resource::Query.read(), &query.spec.name));
@@ -53,6 +54,17 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
             for row in rows {
                 if let AclRow::Token(token) = row {
                     Arc::make_mut(token).secret = hidden.clone();
+                }
+            }
+            false
+        }
+        Rows::Auth(rows) => {
+            let hidden = Secret::new(Secret::HIDDEN);
+            for row in rows {
+                match row {
+                    AuthRow::Acl(AclRow::Token(token), _) => Arc::make_mut(token).secret = hidden.clone(),
+                    AuthRow::Method(method) => hide_credentials(&mut Arc::make_mut(method).spec),
+                    AuthRow::Acl(..) | AuthRow::Rule(..) => {}
                 }
             }
             false

@@ -4,7 +4,7 @@ use super::filter::{Visibility, filter_rows};
 use super::txn_reads::hide_txn_reads;
 use super::write::{authorize_txn_read, txn_errors};
 use crate::acl::{Access, Denial, Permission, Resource, Rights};
-use crate::logic::query::{AclQuery, Answer, Execution, Query, RowFilter, Rows, VisibleRows, kv};
+use crate::logic::query::{AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv};
 use crate::model::simulation::if_planted;
 use crate::model::{Key, Secret};
 use crate::state::queries::{PreparedQuery, QuerySpec, Resolved};
@@ -58,7 +58,9 @@ impl RestrictedRead<'_> {
         let RestrictedRead { state, rights, .. } = *self;
         let sees_key = |key: &Key| rights.allows(Resource::Key.read(), &**key);
         Ok(match query {
-            Query::LastChange | Query::Acl(AclQuery::TokenOf(_) | AclQuery::GrantOf(..)) => query.answer(state),
+            Query::LastChange | Query::Acl(AclQuery::TokenOf(_) | AclQuery::GrantOf(..) | AclQuery::Auth(AuthQuery::TokenOf(..))) => {
+                query.answer(state)
+            }
             Query::KvGet { key } | Query::KvAt { key, .. } | Query::KvHistory { key } => {
                 rights.require(Resource::Key.read(), &**key)?;
                 query.answer(state)
@@ -117,6 +119,7 @@ impl RestrictedRead<'_> {
                 | AclQuery::Policies
                 | AclQuery::Role(_)
                 | AclQuery::Roles
+                | AclQuery::Auth(_)
                 | AclQuery::Grant(..),
             ) => rights.require(Resource::Acl.read(), "").map(|()| self.dated(self.filtered(query)))?,
         })

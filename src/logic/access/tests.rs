@@ -74,6 +74,15 @@ fn a_write_to_the_catalog_needs_the_right_on_all_that_it_replaces() {
     }
 }
 
+#[test]
+fn no_client_can_issue_the_token_of_a_login() {
+    use crate::state::acl::{AuthCommand, TokenIds, VerifiedLogin};
+    let ids = TokenIds { accessor: Default::default(), secret: crate::model::Secret::new("s") };
+    let login = VerifiedLogin { ids, method: String::new(), verified_at: 0, description: String::new(), links: Default::default() };
+    let command = Command::Acl(AclCommand::Auth(AuthCommand::IssueToken(login)));
+    assert!(authorize_write(&command, &State::default(), &rights("key_prefix::write")).is_err());
+}
+
 proptest! {
     #[test]
     fn a_token_that_only_reads_changes_nothing(commands in vec(a_command(), 1..40)) {

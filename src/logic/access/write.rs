@@ -3,7 +3,7 @@
 use super::catalog::CatalogAccess;
 use crate::acl::{Denial, Resource, Rights};
 use crate::model::SessionId;
-use crate::state::acl::AclCommand;
+use crate::state::acl::{AclCommand, AuthCommand};
 use crate::state::queries::QuerySpec;
 use crate::state::timers::Timer;
 use crate::state::txn::TxnError;
@@ -57,6 +57,7 @@ pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Res
         }
         // The state machine allows it only once.
         Command::Acl(AclCommand::Bootstrap { .. }) => Ok(()),
+        Command::Acl(AclCommand::Auth(command)) => auth(command, state, rights),
         Command::Acl(
             AclCommand::CreateToken { .. }
             | AclCommand::UpdateToken { .. }
@@ -108,6 +109,18 @@ pub(super) fn txn_errors<'a, T>(ops: &'a [T], mut authorize: impl FnMut(&'a T) -
     let errors: Vec<TxnError> =
         (0..).zip(ops).filter_map(|(op, one)| Some(TxnError { op, what: authorize(one).err()?.to_string() })).collect();
     (!errors.is_empty()).then_some(errors)
+}
+
+fn auth(command: &AuthCommand, state: &State, rights: &Rights) -> Result<(), Denial> {
+    match command {
+        AuthCommand::SetMethod(_) | AuthCommand::DeleteMethod(_) | AuthCommand::SetRule(..) | AuthCommand::DeleteRule(_) => {
+            rights.require(Resource::Acl.write(), "")
+        }
+        // These two carry their own credential.
+        AuthCommand::Login(_) => Ok(()),
+        AuthCommand::Logout(secret) => state.acl().login_of(secret).map(drop),
+        AuthCommand::IssueToken(_) => servers_only(rights),
+    }
 }
 
 fn key(command: &KvCommand, rights: &Rights) -> Result<(), Denial> {

@@ -1,6 +1,6 @@
 //! Queries for tokens, policies and roles.
 
-use super::{Answer, Rows};
+use super::{Answer, AuthQuery, Rows};
 use crate::acl::{Denial, Grant};
 use crate::model::{AclId, Datacenter, Index, Secret, Table, Topic};
 use crate::state::acl::{AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, RoleSpec, TokenSpec};
@@ -29,6 +29,8 @@ pub enum AclQuery {
     Grant(AclId, Datacenter),
     /// The permissions of this secret. Client agents resolve tokens with it.
     GrantOf(Secret, Datacenter),
+    /// Auth methods, binding rules, or tokens with their auth method.
+    Auth(AuthQuery),
 }
 
 impl AclQuery {
@@ -37,6 +39,7 @@ impl AclQuery {
         let (tokens, policies, roles) = (acl.tokens_index(), acl.policies().index(), acl.roles().index());
         let policy = |row: &Arc<AclPolicy>| (row.version.modify_index, AclRow::Policy(row.clone()));
         match self {
+            AclQuery::Auth(query) => query.answer(state),
             AclQuery::Token(accessor) => one(tokens, acl.token(*accessor).map(|row| token(acl, row))),
             AclQuery::TokenOf(secret) => one(tokens, acl.token_of(secret).map(|row| token(acl, row))),
             AclQuery::Tokens => all(tokens, acl.tokens().map(|row| token(acl, row))),
@@ -53,6 +56,7 @@ impl AclQuery {
 
     pub(super) fn topics(&self, state: &State) -> Vec<Topic> {
         match self {
+            AclQuery::Auth(query) => query.topics(state),
             AclQuery::Token(accessor) | AclQuery::Grant(accessor, _) => Topic::of_rights(*accessor).into(),
             AclQuery::Policy(_) | AclQuery::Policies => vec![Topic::Table(Table::AclPolicies)],
             AclQuery::Role(_) | AclQuery::Roles => [Table::AclRoles, Table::AclPolicies].map(Topic::Table).into(),
@@ -80,7 +84,7 @@ fn token(acl: &AclTables, row: &AclToken) -> ShownRow {
     (row.version.modify_index.max(acl.links_changed(&row.spec.links)), AclRow::Token(Arc::new(shown)))
 }
 
-fn role(acl: &AclTables, row: &AclRole) -> ShownRow {
+pub(super) fn role(acl: &AclTables, row: &AclRole) -> ShownRow {
     let shown = AclRole { spec: RoleSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..*row };
     (row.version.modify_index.max(acl.links_changed(&row.spec.links)), AclRow::Role(Arc::new(shown)))
 }

@@ -6,7 +6,7 @@ use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
 use crate::acl::Grant;
 use crate::api::usage::CatalogUsage;
 use crate::model::{Index, Key};
-use crate::state::acl::AclRow;
+use crate::state::acl::{AclRow, AuthRow};
 use crate::state::autopilot::AutopilotRow;
 use crate::state::checks::{Check, StatusChange};
 use crate::state::coordinates::Located;
@@ -97,6 +97,8 @@ pub enum Rows {
     CheckHistories(Vec<CheckHistory>),
     /// The size of the catalog.
     Usage(Box<CatalogUsage>),
+    /// Auth methods, binding rules, or tokens with their auth method.
+    Auth(Vec<AuthRow>),
 }
 
 /// An instance with its node and, if requested, its checks, node checks first.

@@ -1,7 +1,7 @@
 //! Fingerprints, to compare two results of a query without keeping the first.
 
 use super::{Instance, Rows, WholeNode};
-use crate::state::acl::AclRow;
+use crate::state::acl::{AclRow, AuthRow};
 use crate::state::checks::Check;
 use crate::state::nodes::Node;
 use crate::state::services::Service;
@@ -33,6 +33,14 @@ impl DoubleHash {
         };
         self.add((id.as_u128(), version.modify_index));
         self.add(links.iter().flat_map(|links| links.policies.iter().chain(&links.roles)).map(|link| &link.name).collect::<Vec<_>>());
+    }
+
+    fn auth_row(&mut self, row: &AuthRow) {
+        match row {
+            AuthRow::Method(method) => self.add((method.modify_index, method.spec.config.digest())),
+            AuthRow::Rule(_, rule) => self.add(rule.modify_index),
+            AuthRow::Acl(row, _) => self.acl_row(row),
+        }
     }
 
     fn add<T: Hash>(&mut self, value: T) {
@@ -73,6 +81,7 @@ impl Fingerprint {
             Rows::Entry(_) | Rows::Entries(_) | Rows::Keys(_) | Rows::Autopilot(_) | Rows::Usage(_) | Rows::Absent | Rows::Txn(_) => {
                 return None;
             }
+            Rows::Auth(rows) => rows.iter().for_each(|row| digest.auth_row(row)),
             Rows::Acl(rows) => rows.iter().for_each(|row| digest.acl_row(row)),
             Rows::Sessions(sessions) => sessions.iter().for_each(|session| digest.add((session.id, session.modify_index))),
             Rows::Changes { .. } | Rows::OutsideWindow(_) | Rows::Grant(_) | Rows::Executed(_) | Rows::Explained(_) => {

@@ -1,14 +1,26 @@
 //! The format level that a query requires, since it may be sent to an older server.
 
-use super::Query;
+use super::{AclQuery, Query};
 use crate::model::FormatLevel;
 use crate::state::TxnRead;
 
 impl Query {
+    /// The query to send to servers that read `level`: an older equivalent if they cannot read this one.
+    #[must_use]
+    pub fn readable_at(&self, level: impl FnOnce() -> FormatLevel) -> Query {
+        match self {
+            Query::Acl(AclQuery::Auth(query)) if level() < self.needs() => {
+                query.for_older_servers().map_or_else(|| self.clone(), Query::Acl)
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// The format level required to decode this query and its result.
     pub fn needs(&self) -> FormatLevel {
         match self {
             Query::NodeBelow { .. } | Query::PreparedBelow { .. } => FormatLevel::new(1),
+            Query::Acl(AclQuery::Auth(_)) => FormatLevel::IDENTITY,
             Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
             Query::HealthHistory { .. } => FormatLevel::ACL,
             Query::Usage => FormatLevel::LATER_CONSUL,

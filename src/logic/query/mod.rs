@@ -3,6 +3,7 @@
 
 mod acl;
 mod answer;
+mod auth;
 mod blocking;
 mod catalog;
 mod choice;
@@ -26,6 +27,7 @@ mod visible;
 pub use crate::api::read::{CacheControl, ReadMode, ReadOptions};
 pub use acl::{AclQuery, topics_of_holder};
 pub use answer::{Answer, CheckHistory, Instance, NodeServices, Rows, WholeNode};
+pub use auth::{AuthQuery, TokenDetail};
 pub use blocking::{BlockingDecision, Wait, judge, patience};
 pub use choice::{HealthFilter, PreparedFilter, RowFilter, RowShape};
 pub use instance_list::{InstanceList, ListBuilder, ListStretch, RowPosition};

@@ -163,7 +163,7 @@ impl Filterable for JsonRecord<'_> {
                 predicate(FieldValue::Records(&records))
             }
             // No JSON object of ours has such fields.
-            FieldType::Texts | FieldType::TextMap | FieldType::RecordMap(_) => predicate(FieldValue::Nothing),
+            FieldType::Texts | FieldType::TextMap | FieldType::TextsMap | FieldType::RecordMap(_) => predicate(FieldValue::Nothing),
         }
     }
 }

@@ -67,6 +67,7 @@ impl ViewRows<'_> {
             Rows::Grant(Err(_))
             | Rows::CheckHistories(_)
             | Rows::Acl(_)
+            | Rows::Auth(_)
             | Rows::Entry(_)
             | Rows::Entries(_)
             | Rows::Keys(_)

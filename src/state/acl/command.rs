@@ -1,7 +1,7 @@
 //! Commands on tokens, policies and roles. Error messages follow Consul's, because clients match on them.
 
 use super::rows::{AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TokenSpec, TokenSpelling};
-use super::{AclRowId, AclTables, ReplicationPiece};
+use super::{AclRowId, AclTables, AuthCommand, ReplicationPiece};
 use crate::acl::{ANONYMOUS_TOKEN, Denial, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, PolicyTemplate};
 use crate::model::{AclId, FormatLevel, Index, Secret, Table, Timestamp, Topic, Touched, duration, quote};
 use crate::state::{AppliedAt, Reply};
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const MIN_TOKEN_TTL: Duration = Duration::from_secs(60);
+/// Applies below [`FormatLevel::LATER_CONSUL`].
 const MAX_TOKEN_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// Limit on tokens deleted per command, and on expired tokens remembered.
 pub(super) const MAX_EXPIRED: usize = 1_024;
@@ -85,6 +86,8 @@ pub enum AclCommand {
     DeleteRole(AclId),
     /// Leader-internal: applies changes replicated from the primary datacenter.
     Replicate(Arc<ReplicationPiece>),
+    /// Changes auth methods, binding rules or logins.
+    Auth(AuthCommand),
 }
 
 impl AclTables {
@@ -112,6 +115,7 @@ impl AclTables {
             AclCommand::DeletePolicy(id) => edit.delete_policy(*id),
             AclCommand::SetRole(write, spec) => edit.set_role(*write, spec),
             AclCommand::DeleteRole(id) => Ok(edit.delete_role(*id)),
+            AclCommand::Auth(command) => edit.auth(command),
             AclCommand::Replicate(piece) => edit.tables.replicate(at, piece, edit.touched),
         };
         outcome.unwrap_or_else(Reply::Refused)
@@ -119,12 +123,12 @@ impl AclTables {
 }
 
 /// Context for applying one command.
-struct AclEdit<'a> {
-    tables: &'a mut AclTables,
-    index: Index,
+pub(super) struct AclEdit<'a> {
+    pub tables: &'a mut AclTables,
+    pub index: Index,
     now: Timestamp,
     format: FormatLevel,
-    touched: &'a mut Touched,
+    pub touched: &'a mut Touched,
 }
 
 impl AclEdit<'_> {
@@ -160,7 +164,7 @@ impl AclEdit<'_> {
         Ok(reply)
     }
 
-    fn end_of(&self, spec: &TokenSpec, ttl: Option<Duration>) -> Result<Option<Timestamp>, String> {
+    pub(super) fn end_of(&self, spec: &TokenSpec, ttl: Option<Duration>) -> Result<Option<Timestamp>, String> {
         let life = match (spec.expires, ttl) {
             (None, None) => return Ok(None),
             (Some(_), Some(_)) => return Err("Token Expiration TTL and Expiration Time cannot both be set".to_owned()),
@@ -168,15 +172,18 @@ impl AclEdit<'_> {
             (Some(at), None) => at.since(self.now),
             (None, Some(ttl)) => ttl,
         };
-        let bound = life.clamp(MIN_TOKEN_TTL, MAX_TOKEN_TTL);
+        let bound = life.clamp(MIN_TOKEN_TTL, if self.format < FormatLevel::LATER_CONSUL { MAX_TOKEN_TTL } else { Duration::MAX });
         if bound != life {
+            let hint = if life > bound { ": upgrade all servers first" } else { "" };
             let (side, [bound, life]) = (if life < bound { "less" } else { "more" }, [bound, life].map(duration::format));
-            return Err(format!("ExpirationTime cannot be {side} than {bound} in the future (was {life})"));
+            return Err(format!("ExpirationTime cannot be {side} than {bound} in the future (was {life}){hint}"));
         }
-        Ok(Some(Timestamp::from_unix_nanos(self.now.as_unix_nanos().saturating_add(life.as_nanos() as u64))))
+        // Later times cannot be shown, so a client could not send back what it read.
+        let end = (u128::from(self.now.as_unix_nanos()) + life.as_nanos()).min(i64::MAX as u128);
+        Ok(Some(Timestamp::from_unix_nanos(end as u64)))
     }
 
-    fn create_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Result<Reply, String> {
+    pub(super) fn create_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Result<Reply, String> {
         // Accessors are public, so none may also be a secret.
         let accessor_as_secret = Secret::new(&ids.accessor.to_string());
         if self.tables.token(ids.accessor).is_some() || self.tables.token_of(&accessor_as_secret).is_some() {
@@ -206,6 +213,10 @@ impl AclEdit<'_> {
 
     fn clone_token(&mut self, original: AclId, ids: &TokenIds, description: &str) -> Result<Reply, String> {
         let original = self.living_token(original).ok_or_else(|| Denial::NotFound.to_string())?;
+        // The clone would outlive the logout and the auth method.
+        if self.tables.auth.method_of(original.accessor).is_some() {
+            return Err("Cannot clone a token created from an auth method".to_owned());
+        }
         let description = if description.is_empty() { &original.spec.description } else { description }.to_owned();
         let spelling = TokenSpelling { accessor: None, ..original.spec.spelling.clone() };
         self.create_token(ids, TokenSpec { description, spelling, links: self.tables.current(&original.spec.links), ..original.spec })
@@ -235,7 +246,7 @@ impl AclEdit<'_> {
         Reply::Acl(AclRow::Token(token))
     }
 
-    fn delete_token(&mut self, accessor: AclId) -> Option<Arc<AclToken>> {
+    pub(super) fn delete_token(&mut self, accessor: AclId) -> Option<Arc<AclToken>> {
         let token = self.tables.take_token(accessor)?;
         self.note_token(accessor);
         if !token.spec.local {
@@ -274,7 +285,7 @@ impl AclEdit<'_> {
 
     fn set_policy(&mut self, write: AclWrite, spec: &PolicySpec) -> Result<Reply, String> {
         let id = write.id("policy", |id| self.tables.policies.find(&id.into()).is_some())?;
-        self.tables.policies.check_name(id, &spec.name)?;
+        self.tables.policies.check_name(id, &spec.name, self.format >= FormatLevel::LATER_CONSUL)?;
         if let (Some(name), Some(old)) = (built_in_name(id), self.tables.policies.find(&id.into())) {
             for (field, changes) in [("Rules", spec.rules != old.spec.rules), ("Datacenters", !spec.datacenters.is_empty())] {
                 if changes {
@@ -309,7 +320,7 @@ impl AclEdit<'_> {
 
     fn set_role(&mut self, write: AclWrite, spec: &RoleSpec) -> Result<Reply, String> {
         let id = write.id("role", |id| self.tables.roles.find(&id.into()).is_some())?;
-        self.tables.roles.check_name(id, &spec.name)?;
+        self.tables.roles.check_name(id, &spec.name, false)?;
         let spec = RoleSpec { links: self.tables.checked(&spec.links, "role")?, ..spec.clone() };
         let content = [spec.name.as_str(), &spec.description, &spec.links.content()].concat();
         let version = AclVersion::after(self.tables.roles.find(&id.into()).map(|old| old.version), self.index, &content);
@@ -332,7 +343,7 @@ impl AclEdit<'_> {
 
 impl AclWrite {
     /// The ID to write. Fails if a create finds the row or an update does not.
-    fn id(self, kind: &str, exists: impl Fn(AclId) -> bool) -> Result<AclId, String> {
+    pub(super) fn id(self, kind: &str, exists: impl Fn(AclId) -> bool) -> Result<AclId, String> {
         match self {
             AclWrite::Create(id) if exists(id) => Err(format!("{kind} {id} exists already")),
             AclWrite::Update(id) if !exists(id) => Err(format!("cannot find {kind} {id}")),

@@ -1,5 +1,6 @@
-//! Tokens, policies and roles.
+//! Tokens, policies, roles and auth methods.
 
+mod auth;
 mod command;
 mod links;
 mod named;
@@ -9,7 +10,12 @@ mod section;
 #[cfg(test)]
 mod tests;
 
+pub use auth::{
+    AuthCommand, AuthEntry, AuthMethod, AuthMethodSpec, AuthRow, AuthTables, BindType, BindingRule, BindingRuleSpec, LoginRequest,
+    VerifiedLogin,
+};
 pub use command::{AclCommand, AclWrite, TokenIds};
+pub(crate) use named::is_plain_name;
 pub use named::{NamedRow, NamedTable};
 pub(super) use replication::ReplicationSection;
 pub use replication::{AclChanges, AclRowId, ReplicationPiece, ReplicationPosition};
@@ -36,6 +42,7 @@ pub struct AclTables {
     policies: NamedTable<AclPolicy>,
     roles: NamedTable<AclRole>,
     marks: AclMarks,
+    auth: AuthTables,
     replication: replication::ReplicationLog,
 }
 
@@ -62,7 +69,7 @@ impl AclTables {
 
     /// The index of the last change of any of the tables.
     pub fn index(&self) -> Index {
-        self.marks.tokens.max(self.policies.index).max(self.roles.index)
+        self.marks.tokens.max(self.policies.index).max(self.roles.index).max(self.auth.index)
     }
 
     /// The index of the last change of a token.
@@ -95,6 +102,11 @@ impl AclTables {
         &self.roles
     }
 
+    /// The auth methods and binding rules.
+    pub fn auth(&self) -> &AuthTables {
+        &self.auth
+    }
+
     /// When the next token expires.
     pub fn next_expiry(&self) -> Option<Timestamp> {
         self.expiring.get_min().map(|(at, _)| *at)
@@ -120,6 +132,7 @@ impl AclTables {
     fn take_token(&mut self, accessor: AclId) -> Option<Arc<AclToken>> {
         let token = self.tokens.remove(&accessor)?;
         self.secrets.remove(token.secret.digest());
+        self.auth.logins.remove(&accessor);
         if let Some(at) = token.spec.expires {
             self.expiring.remove(&(at, accessor));
         }
@@ -129,6 +142,7 @@ impl AclTables {
     pub(super) fn check_invariants(&self) {
         self.policies.check_invariants();
         self.roles.check_invariants();
+        assert!(self.auth_is_whole(), "rules and logins end with their auth method");
         assert_eq!(self.tokens.len(), self.secrets.len(), "each token has a secret of its own");
         assert!(self.tokens().all(|token| self.secrets.get(token.secret.digest()) == Some(&token.accessor)));
         let expiring: OrdSet<_> = self.tokens().filter_map(|token| Some((token.spec.expires?, token.accessor))).collect();

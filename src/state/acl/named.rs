@@ -80,9 +80,11 @@ impl<T: NamedRow> NamedTable<T> {
     }
 
     /// Rejects `name` for the row `id` if it is malformed or taken.
-    pub(super) fn check_name(&self, id: AclId, name: &str) -> Result<(), String> {
+    pub(super) fn check_name(&self, id: AclId, name: &str, allows_slash: bool) -> Result<(), String> {
         let kind = T::KIND;
-        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
+        let slashed = name.split_once('/').filter(|_| allows_slash);
+        let is_plain =
+            slashed.map_or(is_plain_name(name), |(first, rest)| !first.is_empty() && is_plain_name(first) && is_plain_name(rest));
         let fault = match self.names.get(&name.to_ascii_lowercase()) {
             Some(holder) if *holder == id => return Ok(()),
             Some(_) if self.rows.contains_key(&id) => format!("A {} with name {} already exists", kind.to_lowercase(), quote(name)),
@@ -90,6 +92,12 @@ impl<T: NamedRow> NamedTable<T> {
             None if name.is_empty() => "no Name is set".to_owned(),
             None if name.len() > T::LONGEST_NAME => {
                 format!("invalid Name. It has {} characters, the most are {}", name.len(), T::LONGEST_NAME)
+            }
+            None if slashed.is_some_and(|(first, _)| first.eq_ignore_ascii_case("builtin")) => {
+                format!("invalid Name {}. The prefix \"builtin/\" is reserved", quote(name))
+            }
+            None if !is_plain && slashed.is_some() => {
+                format!("invalid Name {}. Only alphanumeric characters, '-', '_' and one '/' after the first are allowed", quote(name))
             }
             None if !is_plain => "invalid Name. Only alphanumeric characters, '-' and '_' are allowed".to_owned(),
             None => return Ok(()),
@@ -115,4 +123,9 @@ impl<T: NamedRow> NamedTable<T> {
         assert_eq!(self.rows.len(), self.names.len(), "each {} has a name of its own", T::KIND);
         assert!(self.rows.iter().all(|(id, row)| self.names.get(&row.key().1.to_ascii_lowercase()) == Some(id)));
     }
+}
+
+/// Whether `name` has only letters, digits, `-` and `_`.
+pub(crate) fn is_plain_name(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
 }

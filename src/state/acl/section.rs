@@ -1,8 +1,8 @@
 //! The ACL tables in a snapshot. A state that never had ACLs has no such section, so older releases can read it.
 
 use super::rows::{AclPolicy, AclRole, AclToken};
-use super::{AclMarks, AclTables};
-use crate::model::{AclId, Index, SecretDigest, Timestamp};
+use super::{AclMarks, AclTables, AuthMethod, BindingRule};
+use crate::model::{AclId, FormatLevel, Index, SecretDigest, Timestamp};
 use crate::state::snapshot::batches;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -15,9 +15,21 @@ pub(in crate::state) enum AclSection {
     Tokens(Vec<Arc<AclToken>>),
     Expired(Vec<(SecretDigest, (Timestamp, AclId))>),
     Marks { marks: AclMarks, policies: Index, roles: Index },
+    Methods(Vec<Arc<AuthMethod>>),
+    Rules(Vec<(AclId, Arc<BindingRule>)>),
+    Logins(Vec<(AclId, String)>),
+    AuthMark(Index),
 }
 
 impl AclSection {
+    /// The format level required to decode this section.
+    pub(in crate::state) const fn needs(&self) -> FormatLevel {
+        match self {
+            Self::Policies(_) | Self::Roles(_) | Self::Tokens(_) | Self::Expired(_) | Self::Marks { .. } => FormatLevel::ACL,
+            Self::Methods(_) | Self::Rules(_) | Self::Logins(_) | Self::AuthMark(_) => FormatLevel::IDENTITY,
+        }
+    }
+
     /// The row kind and count, for `snapshot inspect`.
     pub(in crate::state) fn tally(&self) -> (&'static str, usize) {
         match self {
@@ -25,7 +37,10 @@ impl AclSection {
             AclSection::Roles(rows) => ("ACLRole", rows.len()),
             AclSection::Tokens(rows) => ("ACLToken", rows.len()),
             AclSection::Expired(rows) => ("ACLExpiredToken", rows.len()),
-            AclSection::Marks { .. } => ("Index", 1),
+            AclSection::Methods(rows) => ("ACLAuthMethod", rows.len()),
+            AclSection::Rules(rows) => ("ACLBindingRule", rows.len()),
+            AclSection::Logins(rows) => ("ACLLogin", rows.len()),
+            AclSection::Marks { .. } | AclSection::AuthMark(_) => ("Index", 1),
         }
     }
 }
@@ -37,7 +52,11 @@ impl AclTables {
         let tokens = batches(self.tokens().cloned(), size).map(AclSection::Tokens);
         let expired = batches(self.expired.iter().map(|(digest, end)| (*digest, *end)), size).map(AclSection::Expired);
         let marks = AclSection::Marks { marks: self.marks, policies: self.policies.index, roles: self.roles.index };
-        policies.chain(roles).chain(tokens).chain(expired).chain((self.index() > 0).then_some(marks))
+        let methods = batches(self.auth.methods().cloned(), size).map(AclSection::Methods);
+        let rules = batches(self.auth.rules().map(|(id, rule)| (id, rule.clone())), size).map(AclSection::Rules);
+        let logins = batches(self.auth.logins.iter().map(|(id, method)| (*id, method.clone())), size).map(AclSection::Logins);
+        let auth = methods.chain(rules).chain(logins).chain((self.auth.index > 0).then_some(AclSection::AuthMark(self.auth.index)));
+        policies.chain(roles).chain(tokens).chain(expired).chain(auth).chain((self.index() > 0).then_some(marks))
     }
 
     /// Loads a section. Returns `false` on a duplicate row.
@@ -47,6 +66,12 @@ impl AclTables {
             AclSection::Roles(rows) => rows.into_iter().all(|row| self.roles.put(row)),
             AclSection::Tokens(rows) => rows.into_iter().all(|row| self.put_token(row)),
             AclSection::Expired(rows) => rows.into_iter().all(|(digest, end)| self.expired.insert(digest, end).is_none()),
+            AclSection::Methods(rows) => {
+                rows.into_iter().all(|row| self.auth.methods.insert(row.spec.name.to_ascii_lowercase(), row).is_none())
+            }
+            AclSection::Rules(rows) => rows.into_iter().all(|(id, rule)| self.auth.rules.insert(id, rule).is_none()),
+            AclSection::Logins(rows) => rows.into_iter().all(|(id, method)| self.auth.logins.insert(id, method).is_none()),
+            AclSection::AuthMark(index) => std::mem::replace(&mut self.auth.index, index) == 0,
             AclSection::Marks { marks, policies, roles } => {
                 (self.marks, self.policies.index, self.roles.index) = (marks, policies, roles);
                 true
@@ -54,9 +79,9 @@ impl AclTables {
         }
     }
 
-    /// Whether every non-empty table has its index.
+    /// Whether every non-empty table has its index, and no row lacks one that it depends on.
     pub(in crate::state) fn is_whole(&self) -> bool {
-        self.is_initialized() || *self == AclTables::default()
+        self.is_initialized() && self.auth_is_whole() || *self == AclTables::default()
     }
 }
 

@@ -1,5 +1,8 @@
 use super::command::MAX_EXPIRED;
-use super::{AclCommand, AclLink, AclLinks, AclWrite, PolicySpec, RoleSpec, TokenIds, TokenSpec};
+use super::{
+    AclCommand, AclLink, AclLinks, AclWrite, AuthCommand, AuthMethodSpec, BindType, BindingRuleSpec, PolicySpec, RoleSpec, TokenIds,
+    TokenSpec, VerifiedLogin,
+};
 use crate::acl::{Denial, GLOBAL_MANAGEMENT, Grant};
 use crate::model::{AclId, Datacenter, FormatLevel, Secret, Timestamp};
 use crate::state::{Command, Stamped, State, snapshot};
@@ -122,4 +125,68 @@ fn an_archive_needs_the_new_format_only_if_it_has_acls() {
     apply(&mut state, AclCommand::Initialize(Some(ids(1)))).unwrap();
     assert_eq!(needs(&state), Some(FormatLevel::ACL));
     assert!(!format!("{state:?}").contains("secret-1"));
+}
+
+fn newest_state() -> State {
+    let mut state = State::default();
+    state.apply(1, &Stamped { at: Timestamp::default(), command: Command::RaiseFormat(FormatLevel::NEWEST) });
+    state
+}
+
+#[test]
+fn later_limits_apply_only_once_every_server_has_them() {
+    let create = |name| policy(AclWrite::Create(id(1)), name, &[]);
+    for command in [create("team/web"), token(1, AclLinks::default(), Some(Duration::MAX))] {
+        assert!(apply(&mut State::default(), command.clone()).is_err());
+        apply(&mut newest_state(), command).unwrap();
+    }
+    for name in ["a/b/c", "/a", "Builtin/mine"] {
+        assert!(apply(&mut newest_state(), create(name)).unwrap_err().contains(name));
+    }
+}
+
+#[test]
+fn a_login_needs_current_rules_and_its_token_ends_by_time_or_with_its_method() {
+    let (mut state, text, name) = (newest_state(), String::new, || "m".to_owned());
+    let auth = |state: &mut State, second, command| {
+        let reply = apply_at(state, second, AclCommand::Auth(command));
+        state.acl().check_invariants();
+        assert_eq!(State::decode(&state.encode()).unwrap().acl(), state.acl());
+        reply
+    };
+    let issue = |number, verified_at, policy| {
+        let links = AclLinks { policies: named(policy), ..AclLinks::default() };
+        AuthCommand::IssueToken(VerifiedLogin { ids: ids(number), method: name(), verified_at, description: text(), links })
+    };
+    let method = AuthMethodSpec {
+        name: "M".to_owned(),
+        kind: text(),
+        display_name: text(),
+        description: text(),
+        max_token_ttl: Some(MINUTE),
+        token_locality: text(),
+        config: Secret::new(""),
+    };
+    let rule = BindingRuleSpec {
+        method: name(),
+        description: text(),
+        selector: text(),
+        bind_type: BindType::Role,
+        bind_name: text(),
+        bind_variable: None,
+    };
+    auth(&mut state, 0, AuthCommand::SetMethod(method)).unwrap();
+    auth(&mut state, 0, AuthCommand::SetRule(AclWrite::Create(id(1)), rule)).unwrap();
+    let current = state.acl().auth().index();
+    assert_eq!(auth(&mut state, 0, issue(1, current - 1, "global-management")), Ok(false));
+    assert!(auth(&mut state, 0, issue(1, current, "gone")).unwrap_err().contains("does not exist"));
+    for (number, second) in [(1, 0), (2, 30)] {
+        assert_eq!(auth(&mut state, second, issue(number, current, "global-management")), Ok(true));
+    }
+    assert!(apply(&mut state, AclCommand::CloneToken { original: id(1), ids: ids(3), description: text() }).is_err());
+    assert_eq!(state.archived().map(|section| section[4]).max(), Some(FormatLevel::IDENTITY.version()));
+    apply_at(&mut state, 60, AclCommand::DeleteExpired).unwrap();
+    assert!(matches!((resolve(&state, 1), resolve(&state, 2)), (Err(Denial::Expired { .. }), Ok(_))));
+    auth(&mut state, 60, AuthCommand::DeleteMethod(name())).unwrap();
+    assert_eq!((resolve(&state, 2), state.acl().auth().rules().count()), (Err(Denial::NotFound), 0));
 }

@@ -262,6 +262,7 @@ fn known(reply: Reply) -> Reply {
         | Reply::Locked(_)
         | Reply::Superseded { .. }
         | Reply::Acl(_)
+        | Reply::Auth(_)
         | Reply::Created(_) => reply,
     }
 }

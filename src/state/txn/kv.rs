@@ -81,6 +81,7 @@ pub(super) fn change(
         | Reply::LockLost(_)
         | Reply::Txn(_)
         | Reply::Acl(_)
+        | Reply::Auth(_)
         | Reply::Created(_)
         | Reply::Superseded { .. } => {
             return Err(refused(command));

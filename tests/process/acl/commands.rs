@@ -79,3 +79,25 @@ fn a_token_reads_back_as_it_was_written() {
     let updated = server.must(ROOT, "PUT /v1/acl/token/00000000-dead-beef-0000-000000000000", &made);
     assert!(sent.as_object().unwrap().iter().all(|(field, value)| updated[field] == *value), "{updated}");
 }
+
+#[test]
+fn templates_come_from_files_and_an_expanded_token_shows_every_rule() {
+    let site = Site::new("acl-expanded");
+    let server = server(&site, &[]);
+    let file = site.folder.join("templates.hcl").display().to_string();
+    let templates = ["web", "db"].map(|name| format!("TemplatedPolicy \"builtin/service\" {{ Name = {name:?} }}\n"));
+    std::fs::write(&file, templates.concat() + r#"TemplatedPolicy "builtin/dns" {}"#).expect("written");
+    server.prints(ROOT, "acl policy create -name=team/web -rules", &[r#"identity_prefix "" { policy = "read" } operator = "read""#]);
+    assert!(server.has("/v1/acl/policy/name/team/web", "team/web") && server.has("/v1/acl/policy/name/team%2Fweb", "team/web"));
+    let role = column(&server.prints(ROOT, "acl role create -name=r -policy-name=team/web -templated-policy-file", &[&file]), "ID:");
+    let token = column(&server.prints(ROOT, "acl token create -role-name=r -expires-ttl=720h", &[]), "AccessorID:");
+    let expanded = server.prints(ROOT, "acl token read -expanded -id", &[&token]);
+    for part in
+        ["\tRole Name: r\n", "\t\t\tPolicy Name: team/web\n", r#"operator = "read""#, r#"service "web""#, r#"service "db""#, "query_prefix"]
+    {
+        assert!(expanded.contains(part), "{part} in {expanded}");
+    }
+    let update = |flags: &str| server.prints(ROOT, &format!("acl role update -id={role} {flags}"), &[]).matches("builtin/").count();
+    assert_eq!(update("-append-templated-policy=builtin/node -var=name:n1"), 4);
+    assert_eq!(update("-replace-templated-policy=builtin/dns"), 1);
+}

@@ -5,6 +5,7 @@ mod commands;
 mod health_history;
 mod hiding;
 mod locks;
+pub(super) mod logins;
 mod member_events;
 mod routes;
 mod turning_on;

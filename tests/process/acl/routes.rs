@@ -55,6 +55,7 @@ fn prepare(agent: &Agent, method: &str, path: &str) -> (String, Value) {
         "operator/raft/peer" => (format!("?id={UNUSED_ID}"), Value::Null),
         "txn" => with(json!([{"KV": {"Verb": "set", "Key": "x"}}])),
         "acl/why" => (format!("?permission=key:read&accessor={}", agent.token("").accessor), Value::Null),
+        "acl/binding-rule" | "acl/binding-rule/" => (at(UNUSED_ID).0, json!({"BindType": "role"})),
         "query" => with(query),
         "query/" => (made("POST /v1/query", &json!({"Name": method, "Service": {"Service": "x"}})), query),
         _ if route.starts_with("acl/") => at(UNUSED_ID),

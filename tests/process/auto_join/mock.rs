@@ -21,8 +21,8 @@ pub struct MockCloud {
 }
 
 impl MockCloud {
-    /// Responds by the first rule that matches, or with 403. A rule with the status 429 or 503 applies once. `URL` in a
-    /// response stands for the mock's own.
+    /// Responds by the first rule that matches, or with 403. A rule with the status 203, 429 or 503 applies once. `URL`
+    /// in a response stands for the mock's own.
     pub fn start(scheme: &str, mut rules: Vec<Rule>) -> MockCloud {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let mock = MockCloud { url: format!("{scheme}://{}", listener.local_addr().expect("an address")), requests: Arc::default() };
@@ -31,7 +31,7 @@ impl MockCloud {
             let found = rules.iter().position(|(parts, ..)| parts.iter().all(|part| request.contains(part)));
             requests.lock().expect("no panic").push(request);
             let Some(at) = found else { return (403, r#"{"message": "no rule matches"}"#.to_owned()) };
-            let (_, status, body) = if matches!(rules[at].1, 429 | 503) { rules.remove(at) } else { rules[at].clone() };
+            let (_, status, body) = if matches!(rules[at].1, 203 | 429 | 503) { rules.remove(at) } else { rules[at].clone() };
             (status, body.replace("URL", &url))
         };
         thread::spawn(move || {

@@ -1,6 +1,6 @@
 //! Joins through cloud providers, commands and SRV names, and lists that name the agent itself.
 
-mod mock;
+pub(super) mod mock;
 mod providers;
 
 use super::{Agent, LONG, Site, eventually};

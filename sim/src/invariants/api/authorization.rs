@@ -2,7 +2,7 @@
 
 use crate::invariants::state_model::{Permissions, StateModel};
 use muster::model::{Key, NodeName, SessionId};
-use muster::state::acl::AclCommand;
+use muster::state::acl::{AclCommand, AuthCommand};
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;
 use muster::state::queries::QuerySpec;
@@ -31,7 +31,7 @@ pub(super) fn allows(may: &Permissions, model: &StateModel, command: &Command) -
         Command::Query(QueryCommand::Create { query, .. }) => writer.query(query),
         Command::Query(QueryCommand::Update { id, query }) => writer.query(query) && writer.stored_query(id),
         Command::Query(QueryCommand::Delete { id }) => writer.stored_query(id),
-        Command::Acl(AclCommand::Bootstrap { .. }) => true,
+        Command::Acl(AclCommand::Bootstrap { .. } | AclCommand::Auth(AuthCommand::Login(_) | AuthCommand::Logout(_))) => true,
         Command::Acl(_) | Command::Restore(_) => may.writes("acl", ""),
         // No request stands for these.
         Command::Nothing

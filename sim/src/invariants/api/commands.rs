@@ -1,11 +1,15 @@
 //! The command that a write request stands for, translated without the product's parsers.
 
 use super::{ApiCall, Url};
+use crate::invariants::state_model::AuthModel;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use muster::acl::PolicyTemplate;
 use muster::model::{AclId, CheckStatus, Key, LockToken, NodeId, NodeName, Secret, ServiceSpec, SessionId, duration};
-use muster::state::acl::{AclCommand, AclLink, AclLinks, AclWrite, PolicySpec, RoleSpec, TemplatedPolicy, TokenIds, TokenSpec};
+use muster::state::acl::{
+    AclCommand, AclLink, AclLinks, AclWrite, AuthCommand, AuthMethodSpec, BindType, BindingRuleSpec, LoginRequest, PolicySpec, RoleSpec,
+    TemplatedPolicy, TokenIds, TokenSpec,
+};
 use muster::state::autopilot::AutopilotSettings;
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;
@@ -50,6 +54,7 @@ pub(super) fn command_of(call: &ApiCall) -> Option<Command> {
             },
             condition: url.number("cas").map_or(Condition::Always, Condition::At),
         },
+        ["acl", "auth-method" | "binding-rule" | "login" | "logout", ..] => Command::Acl(AclCommand::Auth(auth(call, &body)?)),
         ["acl", ..] => Command::Acl(acl(&url.segments()[1..], &body, is_delete)?),
         _ => return None,
     };
@@ -64,6 +69,12 @@ pub(super) fn comparable(command: &Command) -> Command {
         Command::Query(QueryCommand::Create { id, .. }) => id.clear(),
         Command::Acl(AclCommand::SetPolicy(AclWrite::Create(id), _) | AclCommand::SetRole(AclWrite::Create(id), _)) => {
             *id = AclId::from_u128(0)
+        }
+        Command::Acl(AclCommand::Auth(AuthCommand::SetRule(AclWrite::Create(id), _))) => *id = AclId::from_u128(0),
+        Command::Acl(AclCommand::Auth(auth)) => {
+            if let AuthCommand::IssueToken(issued) = auth {
+                *auth = login(issued.method.clone(), AuthModel::meta_of(issued));
+            }
         }
         Command::Acl(AclCommand::CloneToken { ids, .. } | AclCommand::Bootstrap { ids, .. }) => *ids = no_ids(),
         Command::Acl(AclCommand::CreateToken { spec, .. } | AclCommand::UpdateToken { spec, .. }) => spec.spelling = Default::default(),
@@ -244,6 +255,42 @@ fn acl(path: &[&str], body: &Value, is_delete: bool) -> Option<AclCommand> {
         ["role", ..] => AclCommand::SetRole(write, RoleSpec { name, description, links: spec.links }),
         _ => return None,
     })
+}
+
+fn auth(call: &ApiCall, body: &Value) -> Option<AuthCommand> {
+    let (method, description, is_delete) = (text(&body["AuthMethod"]), text(&body["Description"]), call.method == "DELETE");
+    let rule = || {
+        Some(BindingRuleSpec {
+            method: method.clone(),
+            description: description.clone(),
+            selector: text(&body["Selector"]),
+            bind_type: BindType::ALL.into_iter().find(|known| body["BindType"] == known.as_str())?,
+            bind_name: text(&body["BindName"]),
+            bind_variable: None,
+        })
+    };
+    Some(match call.url.segments()[1..] {
+        ["auth-method", name] if is_delete => AuthCommand::DeleteMethod(name.to_owned()),
+        ["auth-method", ..] => AuthCommand::SetMethod(AuthMethodSpec {
+            name: text(&body["Name"]),
+            kind: text(&body["Type"]),
+            display_name: text(&body["DisplayName"]),
+            description,
+            max_token_ttl: duration::parse(&text(&body["MaxTokenTTL"])).ok(),
+            token_locality: text(&body["TokenLocality"]),
+            config: Secret::new(&body["Config"].to_string()),
+        }),
+        ["binding-rule", id] if is_delete => AuthCommand::DeleteRule(AclId::parse(id).ok()?),
+        ["binding-rule", id] => AuthCommand::SetRule(AclWrite::Update(AclId::parse(id).ok()?), rule()?),
+        ["binding-rule"] => AuthCommand::SetRule(AclWrite::Create(AclId::from_u128(0)), rule()?),
+        ["login"] => login(method, serde_json::from_value(body["Meta"].clone()).ok()?),
+        _ => AuthCommand::Logout(Secret::new(call.secret()?)),
+    })
+}
+
+/// A login without its bearer token, which is not in the log.
+fn login(method: String, meta: BTreeMap<String, String>) -> AuthCommand {
+    AuthCommand::Login(LoginRequest { method, bearer: Secret::new(""), meta })
 }
 
 fn links(body: &Value) -> AclLinks {

@@ -10,7 +10,7 @@ use super::{ApiCall, ApiResponse, ApiRun};
 use crate::invariants::state_model::{Expected, ModelRow, StateModel};
 use crate::record::{HostId, PlanSyntax, Violation};
 use muster::model::{NodeName, Timestamp};
-use muster::state::acl::AclCommand;
+use muster::state::acl::{AclCommand, AuthCommand};
 use muster::state::checks::SERF_HEALTH;
 use muster::state::{CatalogCommand, Command, Condition, KvCommand, Reply};
 
@@ -47,7 +47,9 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
 }
 
 fn moment_command(moment: &Moment) -> Option<&Command> {
-    moment.entry.as_ref()?.whole.as_deref()
+    let entry = moment.entry.as_ref()?;
+    // A login whose rules have changed meanwhile has no effect, and the leader verifies it again.
+    entry.whole.as_deref().filter(|command| !matches!((command, &entry.reply), (Command::Acl(_), Reply::Took(false))))
 }
 
 /// Whether agents or the harness issue such a command by themselves, in the state `before`.
@@ -83,7 +85,7 @@ fn is_unknown(call: &ApiCall) -> bool {
 }
 
 fn violation(run: &ApiRun, call: &ApiCall, command: &Command, log: &mut [LoggedWrite<'_>]) -> Option<Violation> {
-    let is_open = matches!(command, Command::Acl(AclCommand::Bootstrap { .. }));
+    let is_open = matches!(command, Command::Acl(AclCommand::Bootstrap { .. } | AclCommand::Auth(AuthCommand::Login(_))));
     // A denied request must not claim the entry of an equal one. If it was applied, its entry stays unclaimed.
     let may_be_its = |moment: &Moment| {
         let call = ApiCall { time: call.time.start..moment.at.max(call.time.end), ..call.clone() };

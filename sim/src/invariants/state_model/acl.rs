@@ -1,7 +1,7 @@
 //! The model of tokens, policies and roles.
 
 use super::restore::versioned;
-use super::{Versioned, differing, store};
+use super::{AuthModel, Versioned, differing, store};
 use muster::acl::{ANONYMOUS_TOKEN, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY};
 use muster::model::{AclId, Index, Timestamp};
 use muster::state::acl::{AclCommand, AclLink, AclLinks, AclTables, AclWrite, PolicySpec, RoleSpec, TokenIds, TokenSpec};
@@ -34,6 +34,8 @@ pub struct AclModel {
     pub policies: BTreeMap<AclId, Versioned<PolicySpec>>,
     /// By ID.
     pub roles: BTreeMap<AclId, Versioned<RoleSpec>>,
+    /// Auth methods, binding rules and logins.
+    pub auth: AuthModel,
     is_bootstrapped: bool,
     /// The tables of a secondary datacenter, which X4 checks against the primary's instead.
     is_replica: bool,
@@ -41,7 +43,7 @@ pub struct AclModel {
 
 impl AclModel {
     pub(super) fn of(tables: &AclTables) -> AclModel {
-        let mut model = AclModel { is_bootstrapped: tables.is_bootstrapped(), ..AclModel::default() };
+        let mut model = AclModel { is_bootstrapped: tables.is_bootstrapped(), auth: AuthModel::of(tables), ..AclModel::default() };
         for row in tables.tokens() {
             let TokenSpec { description, links, local, expires, .. } = row.spec.clone();
             let token = ModelToken { secret: row.secret.reveal().to_owned(), description, links: by_id(links), local, expires };
@@ -63,6 +65,7 @@ impl AclModel {
         let found = differing("token", &self.tokens, &server.tokens)
             .or_else(|| differing("policy", &self.policies, &server.policies))
             .or_else(|| differing("role", &self.roles, &server.roles))
+            .or_else(|| self.auth.difference(&server.auth))
             .or_else(|| (self.is_bootstrapped != server.is_bootstrapped).then(bootstrap));
         found.filter(|_| !self.is_replica)
     }
@@ -109,9 +112,12 @@ impl AclModel {
             AclCommand::UpdateToken { accessor, spec, .. } => {
                 living(accessor).is_none_or(|old| old.local != spec.local) || dangles(&spec.links)
             }
-            AclCommand::CloneToken { original, ids, .. } => living(original).is_none() || is_in_use(ids),
+            AclCommand::CloneToken { original, ids, .. } => {
+                living(original).is_none() || self.auth.logins.contains_key(original) || is_in_use(ids)
+            }
             AclCommand::DeleteToken(accessor) => *accessor == ANONYMOUS_TOKEN,
             AclCommand::SetPolicy(write, spec) => clashes(write, &|id| self.policies.contains_key(id), self.policy_id(&named(&spec.name))),
+            AclCommand::Auth(command) => self.rejects_auth(command),
             AclCommand::DeletePolicy(id) => is_built_in(*id),
             AclCommand::SetRole(write, spec) => {
                 clashes(write, &|id| self.roles.contains_key(id), self.role_id(&named(&spec.name))) || dangles(&spec.links)
@@ -160,7 +166,9 @@ impl AclModel {
             }
             AclCommand::DeleteRole(id) => drop(self.roles.remove(id)),
             AclCommand::Replicate(_) => self.is_replica = true,
+            AclCommand::Auth(command) => self.apply_auth(index, now, command),
         }
+        self.auth.logins.retain(|accessor, _| self.tokens.contains_key(accessor));
     }
 
     fn create_management(&mut self, index: Index, ids: &TokenIds, description: &str) {

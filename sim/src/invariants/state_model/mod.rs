@@ -2,6 +2,7 @@
 //! tables.
 
 mod acl;
+mod auth;
 mod catalog;
 mod kv;
 mod permissions;
@@ -11,6 +12,7 @@ mod sessions;
 mod txn;
 
 pub use acl::{AclModel, ModelToken};
+pub use auth::AuthModel;
 pub use catalog::NodeVersions;
 pub use permissions::{AccessLevel, Permissions};
 pub use txn::ModelRow;

@@ -93,6 +93,9 @@ fn add_clients(plan: &mut Plan, rng: &mut Prng) {
         let rival = last_steps(plan).map(|step| Step { agent: server, ..step.clone() }).collect();
         plan.add_program(Job::Client, rival);
     }
+    if has_acls {
+        plan.generate_program(Job::Client, &pacing(100..900), |rng| RandomRequest(rng).authenticate());
+    }
 }
 
 /// Clients that stay with one agent: they change its registrations, send heartbeats, and repeat DNS queries.
@@ -186,7 +189,9 @@ fn add_faults(plan: &mut Plan, client: HostId, rng: &mut Prng) {
 }
 
 fn request((method, path, body): HttpRequest) -> Op {
-    Op::Request(method.into(), format!("/v1/{path}").into(), if body.is_null() { "-".to_owned() } else { body.to_string() }.into())
+    // A body is one word of a plan.
+    let body = if body.is_null() { "-".to_owned() } else { body.to_string().replace(' ', "\\u0020") };
+    Op::Request(method.into(), format!("/v1/{path}").into(), body.into())
 }
 
 fn get(path: String) -> Op {
@@ -276,6 +281,12 @@ impl RandomRequest<'_> {
                 json!({"Status": self.of(&["passing", "passing", "warning", "warning", "critical"])}),
             )),
         }
+    }
+
+    fn authenticate(&mut self) -> Op {
+        let (method, path, body) = self.auth_request();
+        let token = self.token_param(!path.contains("token=")).filter(|_| self.one_in(4));
+        request((method, with(path, token), body))
     }
 
     fn manage(&mut self) -> Op {

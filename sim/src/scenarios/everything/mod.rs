@@ -3,6 +3,7 @@
 //!
 //! Among a plan's `clients`, n21 and n31 are the only servers of dc2 and dc3.
 
+mod auth;
 mod client;
 mod generate;
 mod names;

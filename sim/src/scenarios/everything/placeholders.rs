@@ -69,6 +69,11 @@ fn value(name: &str, argument: &str, state: &State) -> Option<String> {
         "check" => nth(state.checks().iter(), number).map_or("c0", |check| check.id()).to_owned(),
         "query" => or_unknown(nth(state.queries().iter(), number).map(|query| query.id.clone())),
         "policy" => or_unknown(state.acl().policies().find(&link).map(|policy| policy.id.to_string())),
+        "rule" => or_unknown(nth(state.acl().auth().rules(), number).map(|(id, _)| id.to_string())),
+        "login" => {
+            let logins = state.acl().tokens().filter(|token| state.acl().auth().method_of(token.accessor).is_some());
+            or_unknown(nth(logins, number).map(|token| token.secret.reveal().to_owned()))
+        }
         "role" => or_unknown(state.acl().roles().find(&link).map(|role| role.id.to_string())),
         _ => return None,
     })

@@ -5,8 +5,8 @@ use crate::harness::run::{set_plan, simulate};
 use crate::plan::{Plan, Protection};
 use crate::scenarios::{Scenario, lookup};
 use crate::world;
-use muster::logic::query::{AclQuery, Query};
-use muster::state::acl::AclCommand;
+use muster::logic::query::{AclQuery, AuthQuery, Query};
+use muster::state::acl::{AclCommand, AuthCommand};
 use muster::state::{CatalogCommand, CatalogOp, Command, KvCommand, QueryCommand, RestoreCommand, SessionCommand, TxnOp, TxnRead};
 use serde::de::DeserializeOwned;
 use std::any::type_name;
@@ -23,6 +23,12 @@ const UNREACHED: &[&str] = &[
     "TxnRead::Refused",
     // Cached reads with a token send it, but a server evaluates only the query inside it.
     "Query::ViewOf",
+    // The leader proposes `IssueToken` in its place.
+    "AuthCommand::Login",
+    // Agents of this release send the `AuthQuery` that is built on each.
+    "AclQuery::Token",
+    "AclQuery::TokenOf",
+    "AclQuery::Tokens",
 ];
 
 fn short_name<T>() -> &'static str {
@@ -54,6 +60,7 @@ fn in_command(command: &Command) -> Vec<String> {
         Command::Session(inner) => vec![variant(inner)],
         Command::Restore(inner) => vec![variant(inner)],
         Command::Query(inner) => vec![variant(inner)],
+        Command::Acl(outer @ AclCommand::Auth(inner)) => vec![variant(outer), variant(inner)],
         Command::Acl(inner) => vec![variant(inner)],
         Command::Txn(ops) => ops.iter().flat_map(in_operation).collect(),
         _ => Vec::new(),
@@ -63,6 +70,7 @@ fn in_command(command: &Command) -> Vec<String> {
 
 fn in_query(query: &Query) -> Vec<String> {
     let inner = match query {
+        Query::Acl(outer @ AclQuery::Auth(inner)) => vec![variant(outer), variant(inner)],
         Query::Acl(inner) => vec![variant(inner)],
         Query::Txn { reads } => reads.iter().map(variant).collect(),
         _ => Vec::new(),
@@ -97,6 +105,8 @@ fn the_workload_reaches_every_variant_of_command_and_query() {
         variants::<TxnRead>(),
         variants::<Query>(),
         variants::<AclQuery>(),
+        variants::<AuthCommand>(),
+        variants::<AuthQuery>(),
     ];
     let mut missing: BTreeSet<String> = all.concat().into_iter().filter(|name| !UNREACHED.contains(&&**name)).collect();
     let scenario = Scenario::named("everything").unwrap();

@@ -1,7 +1,7 @@
 //! `provider=aws`: the region, the SDKs' chain of credentials, and the lookups in EC2 and ECS.
 
-use super::client::CloudClient;
 use super::{read, read_if_present, read_in_home, run_line, setting};
+use crate::agent::cluster::cloud_client::CloudClient;
 use crate::config::CloudQuery;
 use crate::logic::discover::aws_profile::{AwsProfile, profiles};
 use crate::logic::discover::{AwsCredentials, CloudRequest, aws, base_url};

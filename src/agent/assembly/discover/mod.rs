@@ -3,10 +3,10 @@
 //! Nothing is cached. Every attempt reads the credentials again, so that it picks up rotated ones.
 
 mod aws;
-mod client;
 mod providers;
 mod srv;
 
+use crate::agent::cluster::cloud_client::setting;
 use crate::config::{CloudProvider, JoinEntry};
 use crate::model::decode_text;
 use crate::runtime::{ProgramEnd, ProgramSpec, Runtime, os_text, timeout};
@@ -98,9 +98,4 @@ async fn read_in_home<R: Runtime>(name: &str) -> Result<Option<(std::path::PathB
         return Ok(None);
     }
     Ok(read_if_present::<R>(&path).await?.map(|text| (path, text)))
-}
-
-/// The value of a key, or else of the first of `variables` that is set.
-fn setting<R: Runtime>(value: Option<&str>, variables: &[&str]) -> Option<String> {
-    value.map(str::to_owned).or_else(|| variables.iter().find_map(|name| R::variable(name)).map(|value| value.trim().to_owned()))
 }

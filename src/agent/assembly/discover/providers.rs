@@ -1,7 +1,7 @@
 //! The providers that take a bearer token: where each finds its credentials, and which lists it reads.
 
-use super::client::CloudClient;
 use super::{read, read_if_present, read_in_home, run, setting};
+use crate::agent::cluster::cloud_client::CloudClient;
 use crate::config::{CloudQuery, TlsFiles};
 use crate::logic::discover::azure::AzureProof;
 use crate::logic::discover::kubeconfig::{KubeAccess, KubeSource};

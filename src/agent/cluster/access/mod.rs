@@ -5,18 +5,22 @@
 //! agent resolves a token itself only for what it serves locally: `/v1/agent/`, events, DNS and its cache.
 
 mod confirmation;
+pub(crate) mod jwt;
 mod leader;
+mod login;
 mod own_tokens;
+mod remote;
 mod server;
 
 pub(crate) use confirmation::{CONFIRMED_FOR, LEADER_TIMEOUT};
+pub(crate) use remote::ReplicatedTokens;
 
 use crate::acl::{Denial, Rights};
 use crate::agent::cluster::requests::Router;
 use crate::agent::wire::Refusal;
 use crate::config::{AclSettings, AgentTokenKind, Config};
 use crate::logic::access::{AccessContext, RightsCache, rights_in_outage};
-use crate::logic::query::ReaderRole;
+use crate::logic::query::{AclQuery, Query, ReaderRole};
 use crate::model::{Requester, Secret};
 use crate::runtime::{Runtime, watch};
 use crate::state::State;
@@ -37,6 +41,8 @@ pub(crate) struct AccessControl<R: Runtime> {
     sources: tokio::sync::Mutex<TokenSources>,
     /// Used on servers only.
     cache: Mutex<RightsCache>,
+    remote: Mutex<remote::RemoteTokens>,
+    validators: Mutex<login::MethodValidators>,
     recovery: Rights,
     pub confirmation: LeaderConfirmation,
     /// Signals that the settings or the leader's reachability changed.
@@ -52,6 +58,8 @@ impl<R: Runtime> AccessControl<R> {
             settings: ArcSwap::from_pointee(sources.merged()),
             sources: tokio::sync::Mutex::new(sources),
             cache: Mutex::new(RightsCache::new(config.datacenter.clone(), config.acl.default_policy)),
+            remote: Mutex::default(),
+            validators: Mutex::default(),
             recovery: Rights::of_recovery_token(&config.node_name),
             confirmation: LeaderConfirmation::default(),
             news: watch::channel(()).0,
@@ -92,6 +100,17 @@ impl<R: Runtime> AccessControl<R> {
         requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.rights_of(state, secret))
     }
 
+    /// Like [`AccessControl::rights_in`], and tells a client that reads tokens too early to bootstrap first.
+    pub fn rights_for(&self, state: &State, requester: &Requester, query: &Query) -> Result<Rights, Refusal> {
+        self.rights_in(state, requester).map_err(|denial| match (denial, query) {
+            // Agents that send the older queries would not take this message for a denial.
+            (Denial::NotFound, Query::Acl(AclQuery::Auth(_))) if !state.acl().is_bootstrapped() => {
+                Refusal::Refused(Denial::NOT_BOOTSTRAPPED.to_owned())
+            }
+            (denial, _) => denial.into(),
+        })
+    }
+
     /// Applies the down policy. `None` if too little is known about the token.
     pub fn in_outage(&self, secret: &Secret, known: Option<(Rights, Duration)>) -> Option<Result<Rights, Refusal>> {
         let role = if self.config.server { ReaderRole::Server } else { ReaderRole::Client };
@@ -107,6 +126,7 @@ impl<R: Runtime> AccessControl<R> {
         }
         *self.cache.lock().expect("no panic while held") = RightsCache::new(self.config.datacenter.clone(), settings.default_policy);
         self.settings.store(Arc::new(settings));
+        self.expire_remote();
         self.news.send(());
     }
 }
@@ -115,6 +135,11 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
     fn rights_of(&self, state: &State, secret: &Secret) -> Result<Rights, Denial> {
         if let Some(rights) = self.fixed_rights_of(secret) {
             return Ok(rights);
+        }
+        if self.is_remote(state, secret)
+            && let Some(rights) = self.looked_up(secret)
+        {
+            return rights.unexpired(R::wall);
         }
         let rights = self.cache.lock().expect("no panic while held").resolve(state, secret)?;
         rights.unexpired(R::wall)

@@ -9,7 +9,7 @@ use crate::model::simulation::if_planted;
 use crate::model::{Index, Requester, Secret, Table, Topic, decode_text};
 use crate::raft::Raft;
 use crate::runtime::{Disk, Runtime, timeout};
-use crate::state::acl::AclCommand;
+use crate::state::acl::{AclCommand, AuthCommand};
 use std::io;
 use std::time::Duration;
 
@@ -24,6 +24,9 @@ impl<R: Runtime> ClusterAcl<'_, R> {
             Ok(rights) => return Some(Ok(rights)),
             Err(secret) => secret,
         };
+        if access.config.federation.primary.is_some() && access.is_remote(&raft.view().state, secret) {
+            return Some(access.fresh_remote(secret)?.unexpired(R::wall).map_err(Refusal::from));
+        }
         // Read before the view, so that the view is at least as new as the confirmation.
         let confirmed = access.confirmation.confirmed();
         let mut is_current = confirmed.is_some_and(|at| access.confirmation.counts(at, R::boot_time()));
@@ -43,17 +46,19 @@ impl<R: Runtime> ClusterAcl<'_, R> {
             return rights;
         }
         let Some(secret) = requester.secret() else { return Ok(Rights::UNRESTRICTED) };
+        if self.router.access().is_remote(&raft.view().state, secret) {
+            let found = self.look_up(requester).await.and_then(|()| Ok(self.router.access().rights_of(&raft.view().state, secret)?));
+            // Otherwise this server may merely not have applied the replica yet.
+            if found.is_ok() || self.confirm().await.is_err() || self.router.access().is_remote(&raft.view().state, secret) {
+                return found;
+            }
+        }
         let confirmed = match self.by_own_state(raft, secret) {
             Some(_) => timeout::<R, _>(LEADER_TIMEOUT, self.confirm()).await.unwrap_or(Err(Refusal::NoLeader)),
             None => self.confirm().await,
         };
         if let Err(why) = confirmed {
             return self.by_own_state(raft, secret).unwrap_or_else(|| Err(unresolved(&why)));
-        }
-        if secret != Secret::anonymous()
-            && let Some(rights) = Box::pin(self.router.federation().rights_from_primary(raft, secret)).await
-        {
-            return Ok(rights.unexpired(R::wall)?);
         }
         if self.awaits_first_token(raft, requester) {
             self.acls_ready(raft).await?;
@@ -101,6 +106,12 @@ impl<R: Runtime> ClusterAcl<'_, R> {
         let is_own = |accessor| rights.grant().is_some_and(|grant| grant.accessor == accessor);
         match command {
             _ if !settings.enabled => return Err(DISABLED.to_owned()),
+            AclCommand::CreateToken { .. } | AclCommand::Auth(AuthCommand::SetMethod(_))
+                if !rights.is_unrestricted() && self.has_no_acls() =>
+            {
+                return Err("Local tokens are disabled until this datacenter replicates the ACLs: set acl.tokens.replication".to_owned());
+            }
+            AclCommand::Auth(command) => self.prepare_auth_command(command)?,
             AclCommand::Bootstrap { reset, .. } => *reset = self.reset_index(),
             AclCommand::SetPolicy(_, spec) => {
                 let unknown = if settings.lenient_rules { UnknownWords::Ignored } else { UnknownWords::Refused };

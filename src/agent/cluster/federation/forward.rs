@@ -110,7 +110,8 @@ impl<R: Runtime> Federation<'_, R> {
             let request = &move |format| {
                 // A blocking query that moves to another server keeps its deadline.
                 let wait = Some(wait_ends.since(R::now()).max(Duration::from_millis(1)));
-                let (query, options) = (query.clone(), ReadOptions { mode: options.mode, min_index, wait, ..ReadOptions::default() });
+                let (query, options) =
+                    (query.readable_at(|| format), ReadOptions { mode: options.mode, min_index, wait, ..ReadOptions::default() });
                 match min_index > 0 && format >= FormatLevel::SHARED_ANSWERS {
                     true => AgentRequest::ReadOrOffer { query, options, relay: Relay::Client },
                     false => AgentRequest::Read { query, options, relay: Relay::Client },

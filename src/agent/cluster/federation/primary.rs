@@ -1,16 +1,16 @@
 //! The primary datacenter, and the ACL requests that a secondary forwards to it.
 
 use super::Federation;
-use crate::acl::{Grant, Rights};
+use crate::acl::{Denial, Grant};
 use crate::agent::support::start_error::StartError;
 use crate::agent::wire::Refusal;
 use crate::config::Config;
-use crate::logic::query::{AclQuery, Query, ReadOptions, Rows};
+use crate::logic::query::{AclQuery, Answer, Query, ReadOptions, Rows};
 use crate::model::simulation::{if_planted, is_planted};
 use crate::model::{Datacenter, Index, Requester, Secret, decode_text, quote};
 use crate::raft::{Raft, View};
 use crate::runtime::{Disk, Runtime, replace_file, timeout};
-use crate::state::acl::{AclCommand, AclRow, AclRowId};
+use crate::state::acl::{AclCommand, AclRow, AclRowId, AuthCommand};
 use crate::state::{Command, Reply};
 use std::io;
 use std::sync::Arc;
@@ -74,6 +74,13 @@ impl<R: Runtime> Federation<'_, R> {
             {
                 return None;
             }
+            // Only the primary knows whether a global token came from a login.
+            AclCommand::Auth(AuthCommand::Logout(ref secret))
+                if acl.token_of(secret).map_or(acl.replicated().is_none(), |token| !token.spec.local) =>
+            {
+                None
+            }
+            AclCommand::Auth(_) => return None,
             AclCommand::DeleteToken(id) => Some(AclRowId::Token(id)),
             AclCommand::DeletePolicy(id) => Some(AclRowId::Policy(id)),
             AclCommand::DeleteRole(id) => Some(AclRowId::Role(id)),
@@ -94,6 +101,7 @@ impl<R: Runtime> Federation<'_, R> {
         }
         let written = self.write_elsewhere(primary.as_str(), requester, Command::Acl(command.clone())).await;
         if let Ok((index, Reply::Acl(_) | Reply::Done)) = &written {
+            self.router.access().expire_remote();
             let is_here = |view: &View| {
                 let acl = view.state.acl();
                 acl.replicated().is_none_or(|(position, _)| position.index >= *index)
@@ -105,21 +113,30 @@ impl<R: Runtime> Federation<'_, R> {
         Some(written.map(|(_, reply)| (raft.view().state.last_change(), reply)))
     }
 
-    /// Resolves a token in the primary while this secondary has not replicated yet, so that an operator can set the
-    /// replication token with a management token.
-    pub async fn rights_from_primary(&self, raft: &Raft<R>, secret: &Secret) -> Option<Rights> {
-        let primary = self.router.config().federation.primary.as_ref().filter(|_| raft.view().state.acl().replicated().is_none())?;
-        let options = ReadOptions { requester: Requester::Token(secret.clone()), ..ReadOptions::default() };
+    /// Resolves a global token in the primary, to the policies that it has in this datacenter.
+    pub async fn grant_in_primary(&self, secret: &Secret) -> Result<Arc<Grant>, Refusal> {
+        let requester = Requester::Token(secret.clone());
         let [token, grant] =
             [AclQuery::TokenOf(secret.clone()), AclQuery::GrantOf(secret.clone(), self.router.config().datacenter.clone())].map(Query::Acl);
-        let token = self.read_elsewhere(primary.as_str(), &token, &options).await.ok()?.answer.rows;
-        let grant = self.read_elsewhere(primary.as_str(), &grant, &options).await.ok()?.answer.rows;
-        match (&*token, &*grant) {
-            (Rows::Acl(rows), Rows::Grant(Ok(grant))) if matches!(&rows[..], [AclRow::Token(token)] if !token.spec.local) => {
-                Some(Rights::of(Arc::new(Grant { changed: 0, ..Grant::clone(grant) }), self.router.access().settings().default_policy))
+        let (token, grant) =
+            futures_util::future::try_join(self.read_in_primary(&requester, &token), self.read_in_primary(&requester, &grant)).await?;
+        let is_global = matches!(&*token.rows, Rows::Acl(rows) if matches!(&rows[..], [AclRow::Token(token)] if !token.spec.local));
+        match &*grant.rows {
+            Rows::Grant(Ok(grant)) if is_global || secret == Secret::anonymous() => {
+                Ok(Arc::new(Grant { changed: 0, ..Grant::clone(grant) }))
             }
-            _ => None,
+            _ => Err(Denial::NotFound.into()),
         }
+    }
+
+    /// A default read in the primary.
+    pub async fn read_in_primary(&self, requester: &Requester, query: &Query) -> Result<Answer, Refusal> {
+        let primary = self.router.config().primary_datacenter();
+        if self.links().routes().is_secondary(primary.as_str()) {
+            return Err(Refusal::Refused(not_primary(primary)));
+        }
+        let options = ReadOptions { requester: requester.clone(), ..ReadOptions::default() };
+        Ok(Box::pin(self.read_elsewhere(primary.as_str(), query, &options)).await?.answer)
     }
 }
 

@@ -78,7 +78,7 @@ impl<R: Runtime> Federation<'_, R> {
 
     async fn copy_changes(&self, raft: &Raft<R>, primary: &Datacenter) -> Result<(), String> {
         let token = self.router.access().token(AgentTokenKind::Replication).map(Requester::Token);
-        let token = token.ok_or("no replication token: give all servers a global token with acl = \"write\" as acl.tokens.replication")?;
+        let token = token.ok_or("no replication token, so tokens are resolved in the primary: set acl.tokens.replication to copy them")?;
         let from = raft.view().state.acl().replicated().map(|(position, _)| position);
         let changes = match self.ask_datacenter(primary.as_str(), &token, FederationRequest::AclChanges(from).into()).await {
             Ok(AgentResponse::Federation(FederationResponse::AclChanges(changes))) => changes,

@@ -120,7 +120,8 @@ impl<R: Runtime> Router<R> {
             && self.format_in_force() >= FormatLevel::SHARED_ANSWERS;
         let mut min_index = options.min_index;
         loop {
-            let request = Box::new(match (query.clone(), ReadOptions { min_index, ..options.clone() }) {
+            let query = query.readable_at(|| self.format_in_force().max(self.directory().format()));
+            let request = Box::new(match (query, ReadOptions { min_index, ..options.clone() }) {
                 (query, options) if takes_offer => AgentRequest::ReadOrOffer { query, options, relay },
                 (query, options) => AgentRequest::Read { query, options, relay },
             });

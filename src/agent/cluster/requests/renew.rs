@@ -56,6 +56,9 @@ impl<R: Runtime> Router<R> {
         let term = raft.leadership().term;
         match raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await {
             Ok(Ok(view)) => {
+                if let Err(refusal) = self.cluster_acl().look_up(requester).await {
+                    return AttemptEnd::refused(refusal);
+                }
                 match self.access().rights_in(&view.state, requester).and_then(|rights| authorize_renewal(timer, &view.state, &rights)) {
                     Ok(()) => self.renew_in(term, &view, timer),
                     Err(denial) => AttemptEnd::refused(denial.into()),

@@ -105,7 +105,12 @@ impl<R: Runtime> Router<R> {
         view: &Arc<View>,
         purpose: ReadPurpose,
     ) -> Result<HeldAnswer, Refusal> {
-        let rights = self.access().rights_in(&view.state, requester)?;
+        if self.access().lacks_replica(&view.state)
+            && let Some(answer) = Box::pin(self.cluster_acl().look_up_for(&view.state, requester, query)).await?
+        {
+            return Ok((answer, None));
+        }
+        let rights = self.access().rights_for(&view.state, requester, query)?;
         if let Some(extent) = query.extent(&view.state) {
             return Box::pin(self.answer_once(extent, rights, query, view.clone(), purpose)).await;
         }

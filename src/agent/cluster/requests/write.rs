@@ -11,7 +11,7 @@ use crate::model::simulation::if_planted;
 use crate::model::{FormatLevel, Index, Requester};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
 use crate::runtime::Runtime;
-use crate::state::acl::AclCommand;
+use crate::state::acl::{AclCommand, AuthCommand};
 use crate::state::{Command, Reply, SessionCommand, TxnOp, TxnReply};
 use std::net::SocketAddr;
 
@@ -65,6 +65,21 @@ impl<R: Runtime> Router<R> {
             && let Some(done) = Box::pin(self.federation().write_in_primary(raft, &view, requester, change)).await
         {
             return AttemptEnd::Done(done);
+        }
+        if let Command::Acl(AclCommand::Auth(AuthCommand::Login(request))) = &command {
+            let verifying = self.cluster_acl();
+            let verified = Box::pin(verifying.verify_login(view.state.acl().clone(), request));
+            drop(view);
+            return match verified.await {
+                Ok(issue) => match Box::pin(self.propose(raft, Command::Acl(AclCommand::Auth(issue)), hold)).await {
+                    AttemptEnd::Done(Ok((_, Reply::Took(false)))) => AttemptEnd::Again,
+                    end => end,
+                },
+                Err(refusal) => AttemptEnd::refused(refusal),
+            };
+        }
+        if let Err(refusal) = self.cluster_acl().look_up(requester).await {
+            return AttemptEnd::refused(refusal);
         }
         let rights = self.access().rights_in(&view.state, requester).map_err(WriteDenial::Whole);
         let (index, allowed) = (view.index, rights.and_then(|rights| authorize_write(&command, &view.state, &rights).map(|()| rights)));

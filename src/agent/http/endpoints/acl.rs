@@ -7,14 +7,14 @@ use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::{AclRoute, Verb};
 use crate::agent::http::{Backend, QueryAnswer};
 use crate::api::ApiError;
-use crate::api::acl::{self, AclShape, DISABLED, Explanation, SentToken, TemplateShape};
+use crate::api::acl::{self, AclShape, AuthShape, DISABLED, Explanation, SentToken, TemplateShape};
 use crate::api::json::to_vec;
 use crate::api::limit::BodyLimit;
 use crate::config::AgentTokenKind;
-use crate::logic::query::{AclQuery, Query, Rows};
+use crate::logic::query::{AclQuery, AuthQuery, Query, Rows, TokenDetail};
 use crate::model::{AclId, Requester, Secret, quote};
 use crate::runtime::{Runtime, RuntimeRng};
-use crate::state::acl::{AclCommand, AclLink, AclPolicy, AclRow, AclWrite, TokenIds};
+use crate::state::acl::{AclCommand, AclLink, AclPolicy, AclRow, AclWrite, AuthCommand, AuthRow, TokenIds};
 use crate::state::{Command, Reply};
 use hyper::StatusCode;
 use hyper::body::Incoming;
@@ -22,9 +22,10 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Applies to a policy, role or token.
+/// Applies to a row or a login.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
-const NO_AUTH_METHODS: &str = "Muster has no auth methods or binding rules: make a token with `muster acl token create` instead";
+/// The filters of the token list that can be combined.
+const TOKEN_FILTERS: [&str; 3] = ["policy", "role", "servicename"];
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     route: AclRoute,
@@ -35,16 +36,27 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         return Err(ApiError::new(401, DISABLED));
     }
     call.check_namespace()?;
-    let limit = if matches!(route, AclRoute::Token | AclRoute::Policy | AclRoute::Role) { MAX_BODY } else { MAX_JSON_BODY };
+    let is_row = matches!(route, AclRoute::Token | AclRoute::Policy | AclRoute::Role | AclRoute::AuthMethod | AclRoute::BindingRule);
+    let limit = if is_row || route == AclRoute::Login { MAX_BODY } else { MAX_JSON_BODY };
     let (body, name) = (call.body::<R>(body, limit).await?, call.name());
     match (route, call.verb) {
         (AclRoute::Bootstrap, _) => {
             let ids = token_ids::<R>(&SentToken { secret: acl::parse_bootstrap(&body)?, ..SentToken::default() })?;
             change(call, AclCommand::Bootstrap { ids, reset: None }).await
         }
-        (AclRoute::Token | AclRoute::Policy | AclRoute::Role, Verb::Get) => one(call, row_query(route, &name, call.requester)?).await,
-        (AclRoute::Token | AclRoute::Policy | AclRoute::Role, _) => change(call, command::<R>(route, call.verb, &name, &body)?).await,
-        (AclRoute::Tokens, _) => list::<R, B>(call, AclQuery::Tokens).await,
+        (_, Verb::Get) if is_row => one(call, row_query(route, &name, call)?).await,
+        (AclRoute::Token, Verb::Put) if !name.is_empty() && !name.ends_with("/clone") => update_token(call, &name, &body).await,
+        (AclRoute::Token | AclRoute::Policy | AclRoute::Role | AclRoute::AuthMethod | AclRoute::BindingRule, _) => {
+            change(call, command::<R>(route, call.verb, &name, &body)?).await
+        }
+        (AclRoute::Tokens, _)
+            if call.params.value("authmethod").is_some() && TOKEN_FILTERS.iter().any(|by| call.params.value(by).is_some()) =>
+        {
+            Err(ApiError::internal("can only filter by one of authmethod and the others: policy, role, servicename"))
+        }
+        (AclRoute::Tokens, _) => list::<R, B>(call, AclQuery::Auth(AuthQuery::Tokens)).await,
+        (AclRoute::AuthMethods, _) => list::<R, B>(call, AclQuery::Auth(AuthQuery::Methods)).await,
+        (AclRoute::BindingRules, _) => list::<R, B>(call, AclQuery::Auth(AuthQuery::Rules)).await,
         (AclRoute::Policies, _) => list::<R, B>(call, AclQuery::Policies).await,
         (AclRoute::Roles, _) => list::<R, B>(call, AclQuery::Roles).await,
         (AclRoute::Why, _) => why::<R, B>(call).await,
@@ -70,18 +82,8 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         }
         (AclRoute::Template, _) => Ok(reply::json(call.layout, &AclShape::Whole(&preview(&name, &body)?))),
         (AclRoute::Replication, _) => Ok(reply::json(call.layout, &call.backend.acl_replication(call.dc()).await?.to_json())),
-        (AclRoute::AuthMethods | AclRoute::AuthMethod, Verb::Get) => {
-            // Clients read the blocking query headers even if the result is always empty.
-            let answered = call.read(Query::Acl(AclQuery::Role(AclLink::default())), call.read_options()?).await?;
-            let nothing =
-                if route == AclRoute::AuthMethods { reply::json(call.layout, &[(); 0]) } else { reply::empty(StatusCode::NOT_FOUND) };
-            Ok(reply::mark(nothing, &answered))
-        }
-        (AclRoute::AuthMethods | AclRoute::AuthMethod, Verb::Delete) => Ok(reply::json(call.layout, &true)),
-        (AclRoute::AuthMethods | AclRoute::AuthMethod, _) => Err(bad_request(NO_AUTH_METHODS)),
-        (AclRoute::Login, _) => Err(ApiError::new(403, format!("ACL not found: auth method not found; {NO_AUTH_METHODS}"))),
-        (AclRoute::Logout, _) if call.rights().await?.is_anonymous() => Err(Denial::NotFound.into()),
-        (AclRoute::Logout, _) => Err(Denial::Forbidden("this token was not made by a login".to_owned()).into()),
+        (AclRoute::Login, _) => change(call, AclCommand::Auth(AuthCommand::Login(acl::parse_login(&body)?))).await,
+        (AclRoute::Logout, _) => change(call, AclCommand::Auth(AuthCommand::Logout(own_secret(call.requester)?))).await,
     }
 }
 
@@ -110,19 +112,31 @@ fn path_id(kind: &str, text: &str) -> Result<AclId, ApiError> {
     AclId::parse(text).map_err(|_| rule())
 }
 
-fn row_query(route: AclRoute, name: &str, requester: &Requester) -> Result<AclQuery, ApiError> {
+/// What is not an ID names no rule, so it is not found and its deletion succeeds.
+fn rule_id(text: &str) -> AclId {
+    AclId::parse(text).unwrap_or(AclId::from_u128(0))
+}
+
+fn own_secret(requester: &Requester) -> Result<Secret, Denial> {
+    if let Requester::Token(secret) = requester { Ok(secret.clone()) } else { Err(Denial::NotFound) }
+}
+
+fn row_query<B>(route: AclRoute, name: &str, call: &RequestContext<'_, B>) -> Result<AclQuery, ApiError> {
+    let is_expanded = call.params.has("expanded") && call.params.value("expanded") != Some("false");
+    let detail = if is_expanded { TokenDetail::Expanded } else { TokenDetail::Plain };
     let link = |kind| match name.strip_prefix("name/") {
         Some("") => Err(bad_request(format!("Missing {kind} Name"))),
         Some(name) => Ok(AclLink { id: None, name: name.to_owned() }),
         None => path_id(kind, name).map(AclLink::from),
     };
-    match (route, name, requester) {
-        (AclRoute::Policy, ..) => link("policy").map(AclQuery::Policy),
-        (AclRoute::Role, ..) => link("role").map(AclQuery::Role),
-        (_, "self", Requester::Token(secret)) => Ok(AclQuery::TokenOf(secret.clone())),
-        (_, "self", Requester::Anonymous | Requester::Server) => Err(Denial::NotFound.into()),
-        _ => path_id("token", name).map(AclQuery::Token),
-    }
+    Ok(match route {
+        AclRoute::Policy => AclQuery::Policy(link("policy")?),
+        AclRoute::Role => AclQuery::Role(link("role")?),
+        AclRoute::AuthMethod => AclQuery::Auth(AuthQuery::Method(name.to_owned())),
+        AclRoute::BindingRule => AclQuery::Auth(AuthQuery::Rule(rule_id(name))),
+        _ if name == "self" => AclQuery::Auth(AuthQuery::TokenOf(own_secret(call.requester)?, detail)),
+        _ => AclQuery::Auth(AuthQuery::Token(path_id("token", name)?, detail)),
+    })
 }
 
 fn command<R: Runtime>(route: AclRoute, verb: Verb, name: &str, body: &[u8]) -> Result<AclCommand, ApiError> {
@@ -133,6 +147,21 @@ fn command<R: Runtime>(route: AclRoute, verb: Verb, name: &str, body: &[u8]) -> 
         _ => path_id(&kind.to_lowercase(), name).map(AclWrite::Update),
     };
     match (route, verb) {
+        (AclRoute::AuthMethod, Verb::Delete) => Ok(AclCommand::Auth(AuthCommand::DeleteMethod(name.to_owned()))),
+        (AclRoute::BindingRule, Verb::Delete) => Ok(AclCommand::Auth(AuthCommand::DeleteRule(rule_id(name)))),
+        (AclRoute::AuthMethod, _) => {
+            let mut spec = acl::parse_auth_method(body)?;
+            if spec.name.is_empty() {
+                name.clone_into(&mut spec.name);
+            } else if !name.is_empty() && !name.eq_ignore_ascii_case(&spec.name) {
+                return Err(bad_request("AuthMethod Name in URL and payload do not match"));
+            }
+            Ok(AclCommand::Auth(AuthCommand::SetMethod(spec)))
+        }
+        (AclRoute::BindingRule, _) => {
+            let (id, spec) = acl::parse_binding_rule(body)?;
+            Ok(AclCommand::Auth(AuthCommand::SetRule(target("Binding rule", &id)?, spec)))
+        }
         (AclRoute::Policy, Verb::Delete) => path_id("policy", name).map(AclCommand::DeletePolicy),
         (AclRoute::Role, Verb::Delete) => path_id("role", name).map(AclCommand::DeleteRole),
         (_, Verb::Delete) => path_id("token", name).map(AclCommand::DeleteToken),
@@ -152,9 +181,11 @@ fn token_command<R: Runtime>(name: &str, body: &[u8]) -> Result<AclCommand, ApiE
         });
     }
     let sent = acl::parse_token(body)?;
-    if name.is_empty() {
-        return Ok(AclCommand::CreateToken { ids: token_ids::<R>(&sent)?, spec: sent.spec, ttl: sent.ttl });
-    }
+    Ok(AclCommand::CreateToken { ids: token_ids::<R>(&sent)?, spec: sent.spec, ttl: sent.ttl })
+}
+
+async fn update_token<B: Backend>(call: &RequestContext<'_, B>, name: &str, body: &[u8]) -> Result<HttpReply, ApiError> {
+    let (sent, method) = acl::parse_token_update(body)?;
     if !sent.accessor.is_empty() && !sent.accessor.eq_ignore_ascii_case(name) {
         return Err(bad_request("Token Accessor ID in URL and payload do not match"));
     }
@@ -162,33 +193,52 @@ fn token_command<R: Runtime>(name: &str, body: &[u8]) -> Result<AclCommand, ApiE
     if sent.ttl.is_some() {
         return Err(ApiError::internal(format!("Cannot change expiration time of {accessor}")));
     }
-    Ok(AclCommand::UpdateToken { accessor, secret: sent.secret, spec: sent.spec })
+    let method = Some(method).filter(|name| !name.is_empty());
+    // A token's auth method never changes, so this check need not be atomic with the write.
+    if let Some(sent) = &method
+        && let [AuthRow::Acl(_, stored)] = &read(call, AclQuery::Auth(AuthQuery::Token(accessor, TokenDetail::Plain))).await?.0[..]
+        && *stored != method
+    {
+        return Err(ApiError::internal(format!("Cannot change AuthMethod of {accessor} to {}", quote(sent))));
+    }
+    let command = Command::Acl(AclCommand::UpdateToken { accessor, secret: sent.secret, spec: sent.spec });
+    match call.backend.write(call.requester, command, call.dc()).await?.1 {
+        Reply::Acl(row) => Ok(reply::json(call.layout, &AuthShape::Whole(&AuthRow::Acl(row, method)))),
+        other => Err(other.settled().map_or_else(ApiError::of_refusal, |_| unexpected_response())),
+    }
 }
 
 async fn change<B: Backend>(call: &RequestContext<'_, B>, command: AclCommand) -> Result<HttpReply, ApiError> {
     let is_bootstrap = matches!(command, AclCommand::Bootstrap { .. });
-    // A bootstrap ignores the request's token, which may be the very one being created.
-    let requester = if is_bootstrap { &Requester::Anonymous } else { call.requester };
+    // These ignore the request's token, which may be the very one being created, or one that has expired.
+    let is_open = is_bootstrap || matches!(command, AclCommand::Auth(AuthCommand::Login(_)));
+    let requester = if is_open { &Requester::Anonymous } else { call.requester };
     match call.backend.write(requester, Command::Acl(command), call.dc()).await?.1 {
         Reply::Acl(row) if is_bootstrap => Ok(reply::json(call.layout, &AclShape::Bootstrap(&row))),
         Reply::Acl(row) => Ok(reply::json(call.layout, &AclShape::Whole(&row))),
+        Reply::Auth(row) => Ok(reply::json(call.layout, &AuthShape::Whole(&row))),
         other => Ok(reply::json(call.layout, &other.settled().map_err(ApiError::of_refusal)?)),
     }
 }
 
-async fn read<B: Backend>(call: &RequestContext<'_, B>, query: AclQuery) -> Result<(Vec<AclRow>, QueryAnswer), ApiError> {
+async fn read<B: Backend>(call: &RequestContext<'_, B>, query: AclQuery) -> Result<(Vec<AuthRow>, QueryAnswer), ApiError> {
     let mut answered = call.read(Query::Acl(query), call.read_options()?).await?;
-    let Rows::Acl(rows) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else { return Err(unexpected_response()) };
-    Ok((rows, answered))
+    match std::mem::replace(&mut *answered.answer.rows, Rows::Absent) {
+        Rows::Auth(rows) => Ok((rows, answered)),
+        Rows::Acl(rows) => Ok((rows.into_iter().map(|row| AuthRow::Acl(row, None)).collect(), answered)),
+        _ => Err(unexpected_response()),
+    }
 }
 
 async fn one<B: Backend>(call: &RequestContext<'_, B>, query: AclQuery) -> Result<HttpReply, ApiError> {
-    let is_role = matches!(query, AclQuery::Role(_));
-    let (rows, answered) = read(call, query).await?;
-    let reply = match rows.first() {
-        Some(row) => reply::json(call.layout, &AclShape::Whole(row)),
-        None if is_role => reply::empty(StatusCode::NOT_FOUND),
-        None => reply::refusal(Denial::NotFound.into()),
+    let (rows, answered) = read(call, query.clone()).await?;
+    let reply = match (rows.split_first(), query) {
+        (Some((token, linked)), AclQuery::Auth(query)) if query.is_expanded() => {
+            reply::json(call.layout, &acl::expanded_token(token, linked, &call.backend.acl(), call.backend.node_name().as_str()))
+        }
+        (Some((row, _)), _) => reply::json(call.layout, &AuthShape::Whole(row)),
+        (None, AclQuery::Role(_) | AclQuery::Auth(AuthQuery::Method(_) | AuthQuery::Rule(_))) => reply::empty(StatusCode::NOT_FOUND),
+        (None, _) => reply::refusal(Denial::NotFound.into()),
     };
     Ok(reply::mark(reply, &answered))
 }
@@ -198,18 +248,20 @@ async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: AclQu
     let has = |parameter, links: &[AclLink]| {
         call.params.value(parameter).is_none_or(|id| links.iter().any(|link| link.id == AclId::parse(id).ok()))
     };
+    let is_of = |method: &str| call.params.value("authmethod").is_none_or(|name| name.eq_ignore_ascii_case(method));
     rows.retain(|row| match row {
-        AclRow::Token(token) => {
+        AuthRow::Acl(AclRow::Token(token), method) => {
             let links = &token.spec.links;
             let mut services = links.identities.iter().chain(&links.templated).filter(|one| one.template == PolicyTemplate::Service);
             let serves = call.params.value("servicename").is_none_or(|name| services.any(|one| one.name == name));
-            has("policy", &links.policies) && has("role", &links.roles) && has("authmethod", &[]) && serves
+            has("policy", &links.policies) && has("role", &links.roles) && is_of(method.as_deref().unwrap_or_default()) && serves
         }
-        AclRow::Role(role) => has("policy", &role.spec.links.policies),
-        AclRow::Policy(_) => true,
+        AuthRow::Acl(AclRow::Role(role), _) => has("policy", &role.spec.links.policies),
+        AuthRow::Rule(_, rule) => is_of(&rule.spec.method),
+        AuthRow::Acl(AclRow::Policy(_), _) | AuthRow::Method(_) => true,
     });
     let layout = call.layout;
-    let document = write::<R>(rows.len(), move || to_vec(layout, &rows.iter().map(AclShape::Listed).collect::<Vec<_>>()));
+    let document = write::<R>(rows.len(), move || to_vec(layout, &rows.iter().map(AuthShape::Listed).collect::<Vec<_>>()));
     Ok(reply::mark(document.await?, &answered))
 }
 

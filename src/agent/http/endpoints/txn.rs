@@ -33,9 +33,16 @@ async fn change<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, command: C
     match call.backend.write(call.requester, command, call.dc()).await? {
         (_, Outcome::Txn(reply)) => document::<R, B>(call, reply, None).await,
         (_, Outcome::Refused(text) | Outcome::LockLost(text)) => Err(ApiError::internal(text)),
-        (_, Outcome::Done | Outcome::Took(_) | Outcome::Locked(_) | Outcome::Acl(_) | Outcome::Created(_) | Outcome::Superseded { .. }) => {
-            Err(unexpected_response())
-        }
+        (
+            _,
+            Outcome::Done
+            | Outcome::Took(_)
+            | Outcome::Locked(_)
+            | Outcome::Acl(_)
+            | Outcome::Auth(_)
+            | Outcome::Created(_)
+            | Outcome::Superseded { .. },
+        ) => Err(unexpected_response()),
     }
 }
 

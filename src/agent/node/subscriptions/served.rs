@@ -1,6 +1,6 @@
 //! The subscriptions that a server serves.
 
-use crate::agent::cluster::access::AccessControl;
+use crate::agent::cluster::access::{AccessControl, ReplicatedTokens};
 use crate::logic::subscriptions::{AnswerCache, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges};
 use crate::model::Instant;
 use crate::raft::{Raft, TopicFeed, TouchedNumbers};
@@ -116,7 +116,7 @@ impl ServedSubscriptions {
         }
         let (view, touched) = feed.take();
         publisher.touch(touched);
-        let mut found = publisher.look(&mut self.answers(), view.index, &view.state, access);
+        let mut found = publisher.look(&mut self.answers(), view.index, &view.state, &ReplicatedTokens(access));
         std::mem::take(&mut found.topics).into_iter().for_each(|(number, topics)| feed.follow(number, topics, view.index));
         found
     }

@@ -1,10 +1,10 @@
-//! Reads of tokens, policies and roles.
+//! Reads of tokens, policies, roles and auth methods.
 
 use super::{ModelRead, ModelResponse, with_version};
 use crate::invariants::api::PRIMARY;
 use crate::invariants::state_model::{ModelToken, Versioned};
 use muster::model::AclId;
-use muster::state::acl::{AclLink, AclLinks};
+use muster::state::acl::{AclLink, AclLinks, AuthMethodSpec, BindingRuleSpec};
 use serde_json::{Value, json};
 
 impl ModelRead<'_> {
@@ -13,13 +13,20 @@ impl ModelRead<'_> {
         let found = |row: Option<Value>, missing| row.map_or(ModelResponse::status(missing), ModelResponse::ok);
         let token = |(accessor, row): (&AclId, &Versioned<ModelToken>), shows_secret: bool| {
             let secret = if shows_secret { &row.spec.secret } else { "<hidden>" };
-            let fields = json!({"AccessorID": accessor.to_string(), "SecretID": secret, "Description": row.spec.description});
+            let mut fields = json!({"AccessorID": accessor.to_string(), "SecretID": secret, "Description": row.spec.description});
+            if let Some(method) = acl.auth.logins.get(accessor) {
+                fields["AuthMethod"] = json!(method);
+            }
             with_version(self.with_links(fields, &row.spec.links), row.version)
         };
         let policy = |id: &AclId| with_version(json!({"ID": id.to_string(), "Name": acl.policies[id].spec.name}), acl.policies[id].version);
         let role = |id: &AclId| {
             let row = &acl.roles[id];
             with_version(self.with_links(json!({"ID": id.to_string(), "Name": row.spec.name}), &row.spec.links), row.version)
+        };
+        let method = |row: &Versioned<AuthMethodSpec>| with_version(json!({"Name": row.spec.name}), row.version);
+        let rule = |(id, row): (&AclId, &Versioned<BindingRuleSpec>)| {
+            with_version(json!({"ID": id.to_string(), "AuthMethod": row.spec.method, "BindName": row.spec.bind_name}), row.version)
         };
         let (manages, by_name) = (self.may.writes("acl", ""), |name: &str| AclLink { id: None, name: name.to_owned() });
         Some(match segments[1..] {
@@ -32,6 +39,10 @@ impl ModelRead<'_> {
             ["policy", "name", name] => found(acl.policy_id(&by_name(name)).as_ref().map(policy), 403),
             ["roles"] => ModelResponse::ok(acl.roles.keys().map(role).collect::<Value>()),
             ["role", "name", name] => found(acl.role_id(&by_name(name)).as_ref().map(role), 404),
+            ["auth-methods"] => ModelResponse::ok(acl.auth.methods.values().map(method).collect::<Value>()),
+            ["auth-method", name] => found(acl.auth.methods.get(name).map(method), 404),
+            ["binding-rules"] => ModelResponse::ok(acl.auth.rules.iter().map(rule).collect::<Value>()),
+            ["binding-rule", id] => found(acl.auth.rules.get_key_value(&AclId::parse(id).ok()?).map(rule), 404),
             _ => return None,
         })
     }

@@ -1,7 +1,6 @@
-//! The HTTP client for providers' APIs: TLS, proxies, retries and paging. It follows no redirects, since every request
-//! carries credentials.
+//! The HTTP client for the APIs of cloud and identity providers: TLS, proxies, retries and paging. It follows no
+//! redirects, since requests carry credentials.
 
-use super::setting;
 use crate::agent::checks::dial;
 use crate::config::TlsFiles;
 use crate::logic::discover::{CloudList, CloudRequest, proxy_for};
@@ -41,7 +40,7 @@ const MAX_PAGES: usize = 1_000;
 const MAX_ITEMS: usize = 100_000;
 
 /// Sends the requests of one lookup.
-pub(super) struct CloudClient<R> {
+pub(crate) struct CloudClient<R> {
     /// Unless it is given, the first HTTPS request builds it from the host's root CAs.
     tls: Option<Arc<ClientConfig>>,
     server_name: Option<String>,
@@ -65,6 +64,20 @@ impl<R: Runtime> CloudClient<R> {
         });
         let tls = https_client::<R>(files, trust, &*read).await.map_err(|error| error.to_string())?;
         Ok(CloudClient { tls: Some(tls), server_name, runtime: PhantomData })
+    }
+
+    /// A client that trusts the CAs in `pem`, or the host's if that is empty.
+    pub async fn trusting(pem: &str) -> Result<CloudClient<R>, String> {
+        if pem.is_empty() {
+            return Ok(CloudClient::new());
+        }
+        let files = TlsFiles { ca_file: Some("CACert".into()), ..TlsFiles::default() };
+        CloudClient::with_tls(&files, vec![("CACert", pem.into())], ServerTrust::Verified, None).await
+    }
+
+    /// The body of a successful response, with only one retry, because a client is waiting.
+    pub async fn send_briefly(&mut self, request: &CloudRequest) -> Result<Bytes, String> {
+        self.send(request, REQUEST_TIMEOUT, 2).await
     }
 
     /// All items of a list. `sign` completes each request.
@@ -120,7 +133,7 @@ impl<R: Runtime> CloudClient<R> {
             let Some(pause) = pause.filter(|pause| attempt < attempts && *pause <= MAX_BACKOFF) else {
                 return Err(format!("{}: {why}", place(request)));
             };
-            tracing::debug!(request = place(request), why, attempt, "retrying a request of auto-join");
+            tracing::debug!(request = place(request), why, attempt, "retrying a request to a provider");
             sleep::<R>(pause + backoff * (R::random() % 100) as u32 / 100).await;
             (attempt, backoff) = (attempt + 1, backoff * 2);
         }
@@ -181,6 +194,11 @@ impl<R: Runtime> CloudClient<R> {
         let stream = TlsConnector::from(tls).connect(name, stream).await.map_err(|error| handshake_text(&error))?;
         Ok(MaybeTls::Tls(Box::new(stream.into())))
     }
+}
+
+/// The value of a key, or else of the first of `variables` that is set.
+pub(crate) fn setting<R: Runtime>(value: Option<&str>, variables: &[&str]) -> Option<String> {
+    value.map(str::to_owned).or_else(|| variables.iter().find_map(|name| R::variable(name)).map(|value| value.trim().to_owned()))
 }
 
 /// A request's URL for errors, without its query.
