@@ -81,6 +81,26 @@ fn keys_are_changed_while_everybody_stays_and_outlive_a_restart() {
     assert!(sees(&agents[0], 3), "nobody came in: {}", agents[0].said());
 }
 
+#[test]
+fn a_rotation_waits_for_every_member_and_cleans_up_after_an_interrupted_one() {
+    let site = Site::new("rotate");
+    let (old, left_over) = (new_key(), new_key());
+    let mut agents = cluster(&site, &[&format!("-encrypt={old}")]);
+    keyring(&agents[0], &format!("-install={left_over}"));
+    agents[2].kill();
+    // First it is merely silent, then gossip has declared it failed.
+    for _ in 0..2 {
+        let refused = agents[0].command(&["keyring", "rotate"], &["-timeout=0s"]);
+        assert!(!refused.status.success() && text(&refused.stderr).contains("n3"), "{refused:?}");
+        eventually("it has failed", LONG, || sees(&agents[0], 2), || all_said(&agents));
+    }
+    agents[2].start();
+    let rotated = agents[0].command(&["keyring"], &["rotate"]);
+    assert!(text(&rotated.stdout).starts_with("All 3 members"), "{rotated:?}");
+    let listed = keyring(&agents[0], "-list");
+    assert!(listed.matches("[3/3]").count() == 1 && !listed.contains(&old) && !listed.contains(&left_over), "{listed}");
+}
+
 /// The steps of docs/security.md, one server after the other, while a client writes through those that are up.
 #[test]
 fn encryption_is_turned_on_in_a_running_cluster_without_a_failed_request() {
