@@ -7,6 +7,7 @@ use super::load::Load;
 use super::{Agent, LONG, Site, eventually, text};
 use crate::skip::skip;
 use muster::model::FormatLevel;
+use serde_json::json;
 use std::path::{Path, PathBuf};
 
 /// Writes to wait for between two steps.
@@ -143,4 +144,38 @@ fn a_server_of_the_old_release_that_joins_later_is_added_only_if_it_reads_the_fo
     let peers = text(&new.command(&["operator", "raft", "list-peers"], &[]).stdout);
     assert!(peers.contains("n1 ") && !peers.contains("n2 "), "{peers}");
     assert!(new.is_running() && late.is_running() && new.put("a", "1"), "{}{}", new.said(), late.said());
+}
+
+#[test]
+fn tokens_are_read_across_releases_and_auth_methods_wait_for_the_servers() {
+    let Some(old) = old_binary() else { return };
+    let site = Site::new("mixed-logins");
+    let mut probe = site.agent(9, &["-server"]);
+    probe.program.clone_from(&old);
+    if !(FormatLevel::ACL..FormatLevel::IDENTITY).contains(&format_of(&probe.started())) {
+        return;
+    }
+    let closed = r#"-hcl=acl { enabled=true default_policy="deny" tokens { initial_management="boss-secret" } }"#;
+    let join = format!("-retry-join={}", site.address(1));
+    let mut agents = [site.agent(1, &[closed, "-server", "-bootstrap"]), site.agent(2, &[closed, &join]), site.agent(3, &[closed, &join])];
+    agents[..2].iter_mut().for_each(|agent| agent.program.clone_from(&old));
+    let [mut server, old_client, client] = agents.map(Agent::started);
+    let answers = |agent: &Agent, method: &str, path: &str, body: Option<&str>, part: &str| {
+        let answer =
+            || agent.call(method, &format!("/v1/acl/{path}?token=boss-secret"), body, LONG).map(|it| text(&it.body)).unwrap_or_default();
+        eventually(path, LONG, || answer().contains(part), answer);
+    };
+    let key = super::acl::logins::sample("EdDSA");
+    let method = json!({"Name": "m", "Type": "jwt", "Config": {"JWTValidationPubKeys": [key["pem"]]}}).to_string();
+    answers(&client, "GET", "token/self", None, "Initial Management Token");
+    answers(&client, "GET", "auth-methods", None, "[]");
+    answers(&client, "PUT", "auth-method", Some(&method), "upgrade all servers first");
+
+    server.kill();
+    server.program.clone_from(&client.program);
+    server.start();
+    answers(&client, "PUT", "auth-method", Some(&method), "CreateIndex");
+    answers(&client, "PUT", "binding-rule", Some(r#"{"AuthMethod": "m", "BindType": "service", "BindName": "web"}"#), "CreateIndex");
+    answers(&client, "POST", "login", Some(&json!({"AuthMethod": "m", "BearerToken": key["token"]}).to_string()), "SecretID");
+    answers(&old_client, "GET", "tokens", None, "token created via login");
 }
