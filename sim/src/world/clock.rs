@@ -31,7 +31,8 @@ impl NodeClock {
     /// The monotonic reading at virtual time `now`.
     pub fn monotonic(&self, now: u64) -> u64 {
         let passed = u128::from(self.suspended.map_or(now, |since| since.min(now)).saturating_sub(self.since));
-        self.reading + (passed * self.rate() / 1_000_000) as u64
+        // Most clocks do not drift, and dividing 128 bits is slow.
+        self.reading + if self.rate() == 1_000_000 { passed } else { passed * self.rate() / 1_000_000 } as u64
     }
 
     /// The boot clock at virtual time `now`: the monotonic clock plus the time spent suspended.

@@ -91,8 +91,7 @@ pub async fn drive() {
     std::future::poll_fn(|cx| {
         with(|w| {
             let now = w.now();
-            let old = w.events.driver.replace(cx.waker().clone());
-            w.discard(old);
+            w.events.driver.get_or_insert_with(|| cx.waker().clone());
             if w.events.armed.is_some_and(|at| at <= now) {
                 w.events.armed = None;
             }
@@ -113,7 +112,9 @@ impl World {
         let key = (at, self.events.next);
         self.events.next += 1;
         self.events.queue.insert(key, event);
-        self.arm();
+        if self.events.armed.is_none_or(|armed| at < armed) {
+            self.arm();
+        }
         key
     }
 

@@ -150,14 +150,24 @@ pub fn with<T>(f: impl FnOnce(&mut World) -> T) -> T {
 
 /// Like [`with`], but `None` after the world has ended. For destructors.
 pub fn try_with<T>(f: impl FnOnce(&mut World) -> T) -> Option<T> {
-    let (value, wakes, discarded) = WORLD.with_borrow_mut(|world| {
+    let (value, has_wakers) = WORLD.with_borrow_mut(|world| {
         let world = world.as_mut()?;
         let value = f(world);
-        Some((value, std::mem::take(&mut world.wakes), std::mem::take(&mut world.discarded)))
+        Some((value, !world.wakes.is_empty() || !world.discarded.is_empty()))
     })?;
+    if has_wakers {
+        release_wakers();
+    }
+    Some(value)
+}
+
+/// Out of line, because most calls of [`try_with`] only read a clock.
+#[inline(never)]
+fn release_wakers() {
+    let take = |world: &mut World| (std::mem::take(&mut world.wakes), std::mem::take(&mut world.discarded));
+    let (wakes, discarded) = WORLD.with_borrow_mut(|world| world.as_mut().map(take)).unwrap_or_default();
     wakes.into_iter().for_each(Waker::wake);
     drop(discarded);
-    Some(value)
 }
 
 /// The host whose task is running.

@@ -35,8 +35,8 @@ impl Future for Sleep {
             if clock.monotonic(now) >= deadline {
                 return Poll::Ready(());
             }
-            let at = clock.world_time_of(deadline, now);
             if !self.waiting.is_some_and(|key| w.rewake(key, cx.waker())) {
+                let at = w.host(host_id).clock.world_time_of(deadline, now);
                 self.waiting = Some(w.schedule(at, Event::Timer { host_id, waker: cx.waker().clone() }));
             }
             Poll::Pending
