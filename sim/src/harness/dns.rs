@@ -1,4 +1,4 @@
-//! A DNS client for A and SRV queries over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
+//! A DNS client for A, PTR and SRV queries over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
 
 use crate::record::Prng;
 use crate::world;
@@ -14,6 +14,8 @@ pub const DNS: u16 = 8600;
 
 /// The type of address records.
 pub const A: u16 = 1;
+/// The type of reverse lookups.
+pub const PTR: u16 = 12;
 /// The type of service records.
 pub const SRV: u16 = 33;
 const OPT: u16 = 41;
@@ -51,6 +53,8 @@ pub struct DnsResponse {
     pub addresses: Vec<(String, Ipv4Addr, u32)>,
     /// The SRV records of the answer section: target, port and TTL in seconds.
     pub services: Vec<(String, u16, u32)>,
+    /// The A, PTR and SRV records of the answer section: the TTL, and the content as in a zone file.
+    pub answers: Vec<String>,
 }
 
 impl From<DnsResponse> for SrvResponse {
@@ -146,10 +150,16 @@ fn parse(reply: &[u8], id: u16, name: &str, kind: u16) -> Option<DnsResponse> {
             at = content + usize::from(number(reply, head + 8)?);
             let ttl = u32::from(number(reply, head + 4)?) << 16 | u32::from(number(reply, head + 6)?);
             if number(reply, head)? == A {
-                response.addresses.push((owner, <[u8; 4]>::try_from(reply.get(content..at)?).ok()?.into(), ttl));
+                let ip = Ipv4Addr::from(<[u8; 4]>::try_from(reply.get(content..at)?).ok()?);
+                response.addresses.push((owner, ip, ttl));
+                response.answers.extend((section == 0).then(|| format!("{ttl} {ip}")));
+            } else if section == 0 && number(reply, head)? == PTR {
+                response.answers.push(format!("{ttl} {}", read_name(reply, content)?.0));
             } else if section == 0 && number(reply, head)? == SRV {
                 let (target, end) = read_name(reply, content + 6)?;
-                response.services.push((target, number(reply, content + 4)?, ttl));
+                let (priority, weight, port) = (number(reply, content)?, number(reply, content + 2)?, number(reply, content + 4)?);
+                response.answers.push(format!("{ttl} {priority} {weight} {port} {target}"));
+                response.services.push((target, port, ttl));
                 if end != at {
                     return None;
                 }

@@ -79,3 +79,22 @@ pub async fn insist(agent: HostId, method: Method, path: &str, body: &Value) -> 
         }
     }
 }
+
+/// Sends one request for a path below `/v1/`. Returns the status and the body, which is a string unless it is JSON.
+pub async fn request(agent: HostId, method: Method, path: &str, body: &Value) -> Result<(u16, Value), String> {
+    let reply = Connection::new(agent).ask(method.clone(), &format!("/v1/{path}"), body.to_string().into(), Duration::from_secs(20)).await;
+    let reply = reply.map_err(|_| format!("{agent} does not answer {method} {path}"))?;
+    Ok((reply.status, serde_json::from_slice(&reply.body).unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into())))
+}
+
+/// Repeats `check` every second until it passes. Returns its last error on timeout.
+pub async fn eventually(timeout: Duration, mut check: impl AsyncFnMut() -> Result<(), String>) -> Result<(), String> {
+    let end = now() + timeout.as_nanos() as u64;
+    while let Err(why) = check().await {
+        if now() > end {
+            return Err(format!("after {timeout:?}, {why}"));
+        }
+        KernelWait::after(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}

@@ -4,6 +4,7 @@
 //! constructed records. [`crate::checker`] covers linearizability, acknowledged writes and the indexes of single
 //! responses. [`check`] runs both.
 
+pub mod agent_model;
 pub mod api;
 mod blocking;
 pub mod catalog;

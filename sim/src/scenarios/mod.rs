@@ -1,6 +1,7 @@
 //! All scenarios, and their registry.
 
 use crate::harness::run::set_plan;
+pub mod agents;
 pub mod catalog;
 pub mod changes;
 pub mod chaos;
@@ -19,6 +20,7 @@ pub mod outage;
 pub mod promise;
 pub mod proxy;
 pub mod rotation;
+pub mod servers;
 pub mod services;
 pub mod suspended;
 pub mod tokens;
@@ -92,6 +94,11 @@ pub const ALL: &[Scenario] = &[
     with_profile("tokens", &tokens::PROFILE, |plan| Box::pin(tokens::tokens(plan)))
         .with_overrides(tokens::OVERRIDES)
         .about("ACL bootstrap, token creation and revocation under faults: one management token, and none accepted past its limit"),
+    with_script("agents", |_| Box::pin(agents::agents()))
+        .about("registrations, files, checks, tags and events change under faults: every interface must converge to the model"),
+    with_script("servers", |_| Box::pin(servers::servers()))
+        .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
+        .about("servers are killed, retired, replaced and demoted, then recovered by peers.json: autopilot must follow"),
     with_script("networks", |_| Box::pin(crate::scenarios::networks::networks()))
         .about("slow links and disks, and lasting faults outside a quorum: requests must keep succeeding"),
     with_script("dead-holder", |_| Box::pin(locks::dead_holder()))

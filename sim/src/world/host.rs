@@ -51,6 +51,8 @@ pub struct Host {
     pub listeners: BTreeMap<SocketAddr, Listening>,
     /// Fake child processes by their arguments. Scenarios install them.
     pub programs: BTreeMap<Vec<String>, FakeProgram>,
+    /// By program: the standard input of each of its runs that had any.
+    pub program_inputs: BTreeMap<String, Vec<String>>,
     /// The listeners on its Unix sockets. Scenarios install them.
     pub unix_sockets: BTreeMap<PathBuf, UnboundedSender<UnixStream>>,
     host_id: HostId,
@@ -77,6 +79,7 @@ impl Host {
             mailboxes: BTreeMap::new(),
             listeners: BTreeMap::new(),
             programs: BTreeMap::new(),
+            program_inputs: BTreeMap::new(),
             unix_sockets: BTreeMap::new(),
             host_id,
             next_port: FIRST_EPHEMERAL,

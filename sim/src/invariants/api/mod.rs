@@ -14,7 +14,7 @@ mod history;
 mod local;
 mod members;
 mod names;
-mod pattern;
+pub(super) mod pattern;
 mod reads;
 mod states;
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Q1 for DNS: the SRV records of services and prepared queries, and the addresses of nodes.
+//! Q1 for DNS: the SRV records of services and prepared queries, the addresses of nodes, and reverse lookups.
 //!
-//! A response's body lists `ADDRESS:PORT` of each SRV record, or the address of each A record.
+//! A response's body lists `ADDRESS:PORT` of each SRV record, or the content of each A or PTR record.
 
 use super::answers::ModelInstance;
 use super::reads::BY_THE_MODEL;
@@ -28,6 +28,7 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
             node.iter().map(|node| node.node.address.clone().into()).collect()
         })),
         [name, "query"] => Box::new(failover::results(run, call, name, target).map(|found| found.map(|(_, all)| all).unwrap_or_default())),
+        [d, c, b, a, "in-addr", "arpa"] => Box::new(states().flat_map(move |(model, may)| pointers(model, may, &[a, b, c, d].join(".")))),
         _ => return None,
     };
     let is_calm = run.is_calm_during(call);
@@ -54,6 +55,19 @@ fn served(model: &StateModel, may: &Permissions, service: &str, tag: Option<&str
     let is_served =
         |it: &ModelInstance<'_>| tag.is_none_or(|tag| it.has_tag(tag)) && it.checks().all(|check| check.status.as_str() != "critical");
     ModelInstance::of(model, may, service).into_iter().filter(is_served).map(target).collect()
+}
+
+/// The possible answers to a reverse lookup: any one node at the address, or else any one service.
+fn pointers(model: &StateModel, may: &Permissions, address: &str) -> Vec<Vec<Value>> {
+    let nodes = || model.catalog.nodes.iter().filter(|(_, it)| may.reads("node", it.node.name.as_str()));
+    let mut names: Vec<String> = nodes().filter(|(_, it)| it.node.address == address).map(|(name, _)| format!("{name}.node")).collect();
+    if names.is_empty() {
+        let services = nodes().flat_map(|(_, node)| node.services.values());
+        names
+            .extend(services.filter(|it| it.address == address && may.reads("service", &it.name)).map(|it| format!("{}.service", it.name)));
+    }
+    let answers = names.iter().map(|name| vec![format!("{name}.dc1.consul").to_lowercase().into()]);
+    answers.chain(names.is_empty().then(Vec::new)).collect()
 }
 
 fn target(instance: ModelInstance<'_>) -> Value {

@@ -43,12 +43,12 @@ impl fmt::Display for ModelResponse {
 }
 
 /// A pattern for an object with exactly these keys.
-pub(super) fn closed(entries: impl IntoIterator<Item = (String, Value)>) -> Value {
+pub fn closed(entries: impl IntoIterator<Item = (String, Value)>) -> Value {
     entries.into_iter().chain([(CLOSED.to_owned(), Value::Null)]).collect::<Map<_, _>>().into()
 }
 
 /// Consul writes an empty value as `null` in one place and as `[]`, `{}` or `""` in another, so all are equal here.
-pub(super) fn fits(pattern: &Value, actual: &Value, is_ordered: bool) -> bool {
+pub fn fits(pattern: &Value, actual: &Value, is_ordered: bool) -> bool {
     match (pattern, actual) {
         _ if is_empty(pattern) => is_empty(actual),
         (Value::Object(fields), _) => {

@@ -187,6 +187,15 @@ fn dns_serves_exactly_the_instances_that_are_not_critical() {
 }
 
 #[test]
+fn a_reverse_lookup_names_the_node_at_the_address() {
+    let story = Story::new().write("PUT catalog/register", json!({"Node": "e1", "Address": "192.0.2.1"})).pause(3);
+    let resolved =
+        |last: u8| story.clone().call(&format!("{DNS} {last}.2.0.192.in-addr.arpa"), &Value::Null, (0, 0, json!(["e1.node.dc1.consul"])));
+    assert_eq!(resolved(1).violated(), NONE);
+    assert_eq!(resolved(2).violated(), ["Q1"]);
+}
+
+#[test]
 fn a_deregistered_service_does_not_come_back() {
     let done = || (200, 0, Value::Null);
     let story = Story::new().with_fault(Fault::Crash(FaultTarget::At(SERVER), Crash::Power), 1);

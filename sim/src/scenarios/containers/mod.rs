@@ -26,6 +26,24 @@ const STORM: Duration = Duration::from_secs(90);
 /// Time to converge: a lost response times out after 30 s, and a full comparison runs every 60 s.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
+/// Variables that a container may have, without `SERVICE_`. One cannot be parsed, and scripts are not allowed.
+const VARIABLES: &[&str] = &[
+    "NAME=api",
+    "80_NAME=front",
+    "53_IGNORE=1",
+    "TAGS=a,b\\,c",
+    "NETWORK=back",
+    "CHECK_HTTP=/",
+    "CHECK_HTTPS=/",
+    "CHECK_TCP=true",
+    "CHECK_GRPC=true",
+    "CHECK_TTL=30s",
+    "CHECK_SCRIPT=true",
+    "CHECK_TIMEOUT=1s",
+    "CHECK_INTERVAL=soon",
+    "CHECK_INITIAL_STATUS=passing",
+];
+
 /// By service ID: the fingerprint of the registration, and the status of its Docker check.
 type Registrations = BTreeMap<String, (String, Option<String>)>;
 
@@ -120,14 +138,25 @@ fn change(engine: &Engine, rng: &mut Prng) {
 }
 
 fn container(id: &str, state: Value, rng: &mut Prng) -> Value {
-    json!({
+    let zone = format!("ZONE={}", &id[62..]);
+    let variables = VARIABLES.iter().copied().filter(|_| rng.chance(120_000)).chain([&*zone]);
+    let variables: Vec<String> = variables.map(|variable| format!("SERVICE_{variable}")).collect();
+    let mode = *rng.pick(&["default", "default", "default", "host", "back", "none"]);
+    let mut container = json!({
         "Id": id,
         "Name": format!("/c{}-{}", &id[62..], rng.below(2)),
         "State": state,
-        "Config": {"Image": "web", "Env": [format!("SERVICE_ZONE={}", &id[62..])], "Labels": null},
-        "HostConfig": {"NetworkMode": "default"},
+        "Config": {"Image": "web", "Env": variables, "Labels": null, "ExposedPorts": {"80/tcp": {}}},
+        "HostConfig": {"NetworkMode": mode},
         "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": (8000 + rng.below(3)).to_string()}]}},
-    })
+    });
+    if mode == "back" {
+        container["NetworkSettings"]["Networks"] = json!({"back": {"IPAddress": "172.18.0.2"}});
+    }
+    if rng.chance(300_000) {
+        container["NetworkSettings"]["Ports"]["53/udp"] = json!([{"HostIp": "0.0.0.0", "HostPort": "5353"}]);
+    }
+    container
 }
 
 fn expected(engine: &Engine, agent: &RealAgent) -> Registrations {

@@ -17,8 +17,6 @@ use std::time::Duration;
 /// Longer than an agent holds a request while there is no leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The record type of reverse lookups.
-const PTR: u16 = 12;
 /// The pause before a blocking query that has failed is sent again.
 const BACKOFF: Duration = Duration::from_millis(400);
 
@@ -162,7 +160,7 @@ impl ApiClient {
     async fn resolve(&mut self, name: &str, rng: &mut Prng) {
         let (call, is_node) = (self.call(DNS, name), name.contains(".node."));
         let kind = if name.ends_with(".arpa") {
-            PTR
+            dns::PTR
         } else if is_node {
             dns::A
         } else {
@@ -171,7 +169,7 @@ impl ApiClient {
         let (question, over) = ((name, kind), *rng.pick(&[DnsTransport::Udp, DnsTransport::Tcp]));
         match dns::lookup(call.agent.addr(dns::DNS), question, over, rng.below(65_536) as u16, DNS_TIMEOUT).await {
             // A bit that flips in a datagram is no fault of the agent.
-            Ok(response) if over == DnsTransport::Tcp || !corrupts() => drop(self.record(call, response.map(|it| records(&it, is_node)))),
+            Ok(response) if over == DnsTransport::Tcp || !corrupts() => drop(self.record(call, response.map(|it| records(&it, kind)))),
             Err(message) if over == DnsTransport::Tcp || !corrupts() => world::with(|w| w.fail("A1-answer-shape", message)),
             Ok(_) | Err(_) => {}
         }
@@ -197,12 +195,12 @@ fn response(reply: Reply) -> ApiResponse {
     }
 }
 
-fn records(response: &DnsResponse, is_node: bool) -> ApiResponse {
+fn records(response: &DnsResponse, kind: u16) -> ApiResponse {
     let address =
         |name: &str| response.addresses.iter().find(|(owner, ..)| owner.eq_ignore_ascii_case(name)).map(|(_, ip, _)| ip.to_string());
-    let body = match is_node {
-        true => response.addresses.iter().map(|(_, ip, _)| ip.to_string()).collect(),
-        false => response.services.iter().map(|(target, port, _)| format!("{}:{port}", address(target).unwrap_or_default())).collect(),
+    let body = match kind {
+        dns::A | dns::PTR => response.answers.iter().filter_map(|record| Some(record.split_once(' ')?.1.to_lowercase())).collect(),
+        _ => response.services.iter().map(|(target, port, _)| format!("{}:{port}", address(target).unwrap_or_default())).collect(),
     };
     ApiResponse { status: response.rcode.into(), body, ..ApiResponse::default() }
 }

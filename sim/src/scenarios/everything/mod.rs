@@ -103,21 +103,26 @@ async fn observe(plan: Arc<Plan>) -> Observed {
 
 /// Configures the datacenters. Returns the default tokens, if there are ACLs.
 fn set_up(plan: &Plan, remote: &[HostId]) -> Option<DefaultTokens> {
-    let keeping_states = |records: &Records| records.with(|record| record.states = Some(Vec::new()));
+    let dns = if plan.seed.is_multiple_of(3) { names::secret(0) } else { TOKEN.to_owned() };
+    federate(plan, remote, &dns);
     switches(|run| run.queries = Some(Default::default()));
+    world::with(|w| w.seen_elsewhere.values().chain([&w.seen]).for_each(|it| it.with(|record| record.states = Some(Vec::new()))));
+    world::with(|w| w.with_acls).then(|| DefaultTokens { http: TOKEN.to_owned(), dns })
+}
+
+/// Makes each of `remote` the only server of its datacenter. `dns` is the agents' token for DNS.
+pub(super) fn federate(plan: &Plan, remote: &[HostId], dns: &str) {
     // The simulator's certificates are those of dc1.
     world::with(|w| w.in_tls = false);
-    world::with(|w| keeping_states(&w.seen));
-    let dns_token = world::with(|w| w.with_acls).then(|| if plan.seed.is_multiple_of(3) { names::secret(0) } else { TOKEN.to_owned() });
     for host in plan.agents() {
         configure(host, "primary_datacenter", json!(PRIMARY));
-        if let Some(dns) = &dns_token {
+        if world::with(|w| w.with_acls) {
             let tokens = json!({"initial_management": TOKEN, "agent": TOKEN, "replication": TOKEN, "dns": dns});
             configure(host, "acl", json!({"enabled": true, "default_policy": "deny", "tokens": tokens}));
         }
     }
     for host in remote {
-        world::with(|w| keeping_states(w.seen_elsewhere.entry(*host).or_default()));
+        world::with(|w| w.seen_elsewhere.insert(*host, Records::default()));
         let peers: Value = plan.servers.iter().map(|server| server.ip().to_string()).collect();
         let settings = json!({
             "datacenter": datacenter_of(*host), "server": true, "bootstrap_expect": 1, "retry_join": [],
@@ -125,7 +130,6 @@ fn set_up(plan: &Plan, remote: &[HostId]) -> Option<DefaultTokens> {
         });
         settings.as_object().into_iter().flatten().for_each(|(key, value)| configure(*host, key, value.clone()));
     }
-    dns_token.map(|dns| DefaultTokens { http: TOKEN.to_owned(), dns })
 }
 
 /// Waits until the catalog has every agent's registrations, and records a last read of them.

@@ -4,7 +4,8 @@ use crate::record::Prng;
 
 /// Some are prefixes of others.
 const KEYS: &[&str] = &["a/x", "a/y", "a/b/z", "ab", "b/x", "b/y"];
-const PREFIXES: &[&str] = &["a", "a/", "a/b/", "b/", "q/", ""];
+/// Some are keys.
+const PREFIXES: &[&str] = &["a", "a/", "a/b/", "a/x", "ab", "b/", "q/", ""];
 /// Nodes without an agent. Two differ in case only. None is hexadecimal, or it could match the start of an ID.
 const NODES: &[&str] = &["x1", "x1", "X1", "x2", "x2", "x3.zone"];
 const NODE_IDS: &[&str] = &["cccccccc-0000-0000-0000-000000000001", "cccccccc-0000-0000-0000-000000000002"];

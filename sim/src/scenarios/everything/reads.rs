@@ -113,7 +113,8 @@ impl RandomRequest<'_> {
     pub fn dns_name(&mut self) -> String {
         let datacenter = self.of(&["", "", "", ".dc1", ".dc2", ".dc3"]);
         match self.below(12) {
-            0 => self.of(&["1.2.0.192.in-addr.arpa", "9.2.0.192.in-addr.arpa", "zone.query.consul"]).to_owned(),
+            0 => "zone.query.consul".to_owned(),
+            8 | 9 => format!("{}.2.0.192.in-addr.arpa", self.of(&[1, 2, 9, 9])),
             1 | 2 => format!("{}.node{datacenter}.consul", self.of(&["x1", "x2", "n1"])),
             3..=5 => format!("{}.query.consul", self.query()),
             6 | 7 => format!("{}.{}.service{datacenter}.consul", self.letter(), self.service()),

@@ -78,6 +78,7 @@ impl Runtime for Sim {
     fn boot_time() -> Instant {
         here(|w, host_id| {
             let now = w.now();
+            watch_for_spinning(now);
             let clock = &w.hosts[&host_id].clock;
             if is_planted("wall-clock-lease") {
                 return Instant::from_nanos(clock.wall(now));

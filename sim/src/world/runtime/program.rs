@@ -22,6 +22,10 @@ pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
     let host_id = world::me();
     let found = world::with(|w| w.host(host_id).programs.get(&command.args).cloned());
     let FakeProgram { takes, exit, output } = found.ok_or(io::ErrorKind::NotFound)?;
+    if !command.input.is_empty() {
+        let input = String::from_utf8_lossy(&command.input).into_owned();
+        world::with(|w| w.host(host_id).program_inputs.entry(command.args[0].clone()).or_default().push(input));
+    }
     let mut tail = OutputTail::new(command.output_limit);
     tail.write(&output);
     if takes > command.timeout {

@@ -79,6 +79,11 @@ fn writable(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut Dis
     }
 }
 
+/// Whether this is an agent's temporary file. Only the status of checks is written without a sync.
+fn must_be_durable(path: &str) -> bool {
+    path.starts_with("data/") && path.ends_with(".tmp") && !path.contains("/state/")
+}
+
 /// Waits for the duration of a sync, and then for as long as the disk stalls.
 async fn syncing(host_id: HostId, time: Duration) {
     KernelWait::after(time).await;
@@ -156,6 +161,10 @@ impl Disk for SimDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let (from, to) = (self.path(from), self.path(to));
+        // F10. A power loss rarely falls into this window, and other servers' copies then hide the damage.
+        if must_be_durable(&from) && self.look(|disk_state| disk_state.has_unsynced_writes(&from)).unwrap_or(false) {
+            world::with(|w| w.fail("F10-synced-before-rename", format!("{} renames {from} before it is synced", self.host_id)));
+        }
         self.operate("disk.rename", &format!("{from} {to}"), |disk_state| {
             let replaced = disk_state.names.rename(&from, &to)?;
             disk_state.release(replaced);

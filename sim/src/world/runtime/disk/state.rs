@@ -130,6 +130,21 @@ impl DiskState {
         Ok(())
     }
 
+    /// Writes a file durably, as an operator does while the process is down.
+    pub fn put(&mut self, directory: &str, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let path = format!("{directory}/{name}");
+        let inode = self.create(&path)?;
+        self.close(inode);
+        self.settle_names(directory, self.names.changes());
+        self.damage(&path, 0, bytes)
+    }
+
+    /// Whether a power loss could tear the file.
+    pub(super) fn has_unsynced_writes(&self, path: &str) -> io::Result<bool> {
+        let inode = self.inode(self.names.file(path)?)?;
+        Ok(self.hardware.fsync_mode == FsyncMode::Honest && inode.unsynced_writes(inode.written()).next().is_some())
+    }
+
     pub(super) fn inode(&self, id: InodeId) -> io::Result<&Inode> {
         self.inodes.get(&id).ok_or_else(|| io::ErrorKind::NotFound.into())
     }

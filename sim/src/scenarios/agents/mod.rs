@@ -1,0 +1,120 @@
+//! The `agents` scenario: an operator changes what agents hold outside Raft, in rounds with one fault each. After each
+//! round, every interface of every agent must converge to the [`PoolModel`].
+
+mod definitions;
+mod observe;
+mod operations;
+mod targets;
+
+use crate::harness::real_agent::TOKEN;
+use crate::harness::script::{configure, insist, plan, until};
+use crate::harness::{Cluster, Findings, Inspected, RealAgent};
+use crate::invariants::agent_model::{AgentModel, PoolModel};
+use crate::record::fault::Traffic;
+use crate::record::observation::Liveness;
+use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
+use crate::world;
+use hyper::Method;
+use serde_json::json;
+use std::time::Duration;
+
+const SERVER: HostId = HostId(1);
+const AGENTS: [HostId; 3] = [SERVER, HostId(11), HostId(12)];
+/// The server of dc2.
+const REMOTE: HostId = HostId(21);
+/// A token that reads the catalog, and writes only the service `web`.
+const WEB_TOKEN: &str = "bbbbbbbb-0000-0000-0000-000000000000";
+const ROUNDS: u64 = 12;
+
+/// A check's interval and timeout, with the syncs of its target and of an alias.
+const PROMPTLY: Duration = Duration::from_secs(10);
+/// A full anti-entropy sync, which comes at least every two minutes.
+const EVENTUALLY: Duration = Duration::from_secs(150);
+
+struct AgentOperator {
+    cluster: Cluster<RealAgent>,
+    model: PoolModel,
+    rng: Prng,
+    /// The fault of this round.
+    fault: Option<Fault>,
+}
+
+/// Runs the rounds of a seed.
+pub async fn agents() -> Findings {
+    Findings::of_script("C14-agents-by-the-model", simulate().await)
+}
+
+async fn simulate() -> Result<u64, String> {
+    let plan = plan(&[SERVER], &[AGENTS[1], AGENTS[2], REMOTE], &[]);
+    let (mut rng, mut model) = (Prng::new(plan.seed, "agents", 0), PoolModel::default());
+    super::everything::federate(&plan, &[REMOTE], TOKEN);
+    configure(REMOTE, "translate_wan_addrs", json!(true));
+    for host in AGENTS {
+        model.agents.entry(host).or_default().reload(definitions::write_files(host, &mut rng));
+    }
+    let mut operator = AgentOperator { cluster: Cluster::start(&plan), model, rng, fault: None };
+    targets::start().await?;
+    if world::with(|w| w.with_acls) {
+        let rules = r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } service "web" { policy = "write" }"#;
+        insist(SERVER, Method::PUT, "/v1/acl/policy", &json!({"Name": "web", "Rules": rules})).await?;
+        insist(SERVER, Method::PUT, "/v1/acl/token", &json!({"SecretID": WEB_TOKEN, "Policies": [{"Name": "web"}]})).await?;
+    }
+    operator.converge(EVENTUALLY).await?;
+    for _ in 0..ROUNDS {
+        operator.round().await?;
+        operator.check_filters().await?;
+    }
+    operator.bypass().await?;
+    operator.converge(EVENTUALLY).await.map(|()| ROUNDS)
+}
+
+impl AgentOperator {
+    fn agent(&mut self, host: HostId) -> &mut AgentModel {
+        self.model.agents.entry(host).or_default()
+    }
+
+    async fn round(&mut self) -> Result<(), String> {
+        let victim = *self.rng.pick(&AGENTS);
+        let at = FaultTarget::At(victim);
+        let faults = [
+            Fault::Crash(at, Crash::Process),
+            Fault::Crash(at, Crash::Power),
+            Fault::Stop(at),
+            Fault::Freeze(at),
+            Fault::Isolate(at),
+            // A server would exit.
+            if victim == SERVER { Fault::Freeze(at) } else { Fault::ReadOnly(at) },
+            Fault::Block(at, Traffic::Udp),
+            Fault::Unlink(SERVER, AGENTS[1]),
+        ];
+        self.operate(&AGENTS).await?;
+        self.converge(PROMPTLY).await?;
+        let fault = self.rng.pick(&faults).clone();
+        let active = self.cluster.faults.inject(&fault, None);
+        self.fault = Some(fault.clone());
+        let responds = matches!(fault, Fault::ReadOnly(_) | Fault::Unlink(..) | Fault::Block(..));
+        self.operate(&Vec::from_iter(AGENTS.into_iter().filter(|host| responds || *host != victim))).await?;
+        let sees_failure = |agent: &RealAgent| agent.view().values().any(|member| *member != Liveness::Alive);
+        if until(Duration::from_secs(*self.rng.pick(&[0, 2, 10, 45])), || responds && self.cluster.agents().values().any(sees_failure))
+            .await
+        {
+            return Err("a member is declared failed, although indirect probes or TCP reach it".to_owned());
+        }
+        if matches!(fault, Fault::Crash(..) | Fault::Stop(_)) {
+            until(EVENTUALLY, || self.cluster.agent(victim).is_none()).await;
+            self.agent(victim).restart(matches!(fault, Fault::Stop(_)));
+        }
+        self.agent(victim).may_repeat_events |= matches!(fault, Fault::Crash(_, Crash::Power) | Fault::ReadOnly(_));
+        self.cluster.faults.heal(active);
+        self.fault = None;
+        self.converge(EVENTUALLY).await?;
+        if fault == Fault::ReadOnly(at) {
+            // Only a restart shows whether what the agent has acknowledged is on its disk.
+            self.cluster.nodes.crash(victim, Crash::Process);
+            self.cluster.nodes.restart(victim);
+            self.agent(victim).restart(false);
+            self.converge(EVENTUALLY).await?;
+        }
+        Ok(())
+    }
+}

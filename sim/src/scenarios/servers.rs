@@ -1,0 +1,212 @@
+//! R17: an operator kills, cuts off, retires, replaces and demotes servers at random, but keeps a quorum. After
+//! each step, Raft's configuration and autopilot's report must converge to what runs, and every server has every key.
+//! At the end all servers fail, and some recover the cluster by `peers.json`.
+
+use crate::checker::History;
+use crate::harness::fault::ActiveFault;
+use crate::harness::script::{configure, eventually, insist, note, plan, request, until};
+use crate::harness::workload::Connection;
+use crate::harness::{Cluster, Findings, Inspected, RealAgent};
+use crate::invariants::agent_model::{Expectation, Observable, list};
+use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
+use crate::world::runtime::{KernelWait, Sim};
+use crate::world::{self, now};
+use hyper::Method;
+use muster::model::Suffrage;
+use muster::runtime::{Runtime, timeout};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const ID: &str = "R17-servers-converge";
+const STEPS: u64 = 8;
+/// A dead member's name is free after a minute, and autopilot removes a dead server a minute after gossip has.
+const WITHIN: Duration = Duration::from_secs(120);
+/// The default `ServerStabilizationTime`.
+const STABILIZATION: Duration = Duration::from_secs(10);
+
+struct ServerOperator {
+    cluster: Cluster<RealAgent>,
+    rng: Prng,
+    running: BTreeSet<HostId>,
+    down: BTreeMap<HostId, ActiveFault>,
+    /// Those of `down` that must leave the configuration.
+    retired: BTreeSet<HostId>,
+    replicas: BTreeSet<HostId>,
+    /// The acknowledged keys.
+    keys: Vec<String>,
+}
+
+/// Runs the steps of a seed.
+pub async fn servers() -> Findings {
+    Findings::of_script(ID, simulate().await)
+}
+
+async fn simulate() -> Result<u64, String> {
+    let mut rng = Prng::new(world::with(|w| w.seed), "servers", 0);
+    let hosts: Vec<HostId> = (1..=*rng.pick(&[3, 3, 4, 5])).map(HostId).collect();
+    let (cluster, running) = (Cluster::start(&plan(&hosts, &[], &[])), hosts.iter().copied().collect());
+    let mut operator = ServerOperator { cluster, rng, running, down: [].into(), retired: [].into(), replicas: [].into(), keys: Vec::new() };
+    operator.converge().await?;
+    hosts.iter().for_each(|host| configure(*host, "bootstrap_expect", json!(0)));
+    for _ in 0..STEPS {
+        let host = *operator.rng.pick(&hosts);
+        if operator.running.contains(&host) {
+            operator.disturb(host).await
+        } else {
+            operator.repair(host).await?
+        }
+        operator.converge().await?;
+    }
+    // Recovery rewrites the log, so Raft's invariants end here.
+    for violation in crate::invariants::check(&world::with(|w| w.seen.take()), &History::default()).violations {
+        world::with(|w| w.fail(violation.id, violation.message));
+    }
+    operator.recover()?;
+    operator.converge().await.map(|()| STEPS)
+}
+
+/// Returns when a server's own keys have changed since `index`.
+async fn watch(host: HostId, index: u64) {
+    drop(Connection::new(host).ask(Method::GET, &format!("/v1/kv/?keys&stale&index={index}"), Default::default(), WITHIN * 2).await);
+}
+
+impl ServerOperator {
+    /// The leader's configuration: whether each server votes.
+    fn configuration(&self) -> BTreeMap<HostId, bool> {
+        let leader = self.cluster.leader().and_then(|leader| self.cluster.agent(leader));
+        let servers = leader.and_then(|agent| Some(agent.0.raft()?.configuration().servers.clone())).unwrap_or_default();
+        let host = |ip| HostId::behind(ip, crate::record::SUPERVISOR);
+        servers.values().filter_map(|it| Some((host(it.server.addr.ip())?, it.suffrage == Suffrage::Voter))).collect()
+    }
+
+    /// How many voters run, and how many there are.
+    fn votes(&self) -> (usize, usize) {
+        let voters = Vec::from_iter(self.configuration().into_iter().filter_map(|(host, votes)| votes.then_some(host)));
+        (voters.iter().filter(|host| self.running.contains(host)).count(), voters.len())
+    }
+
+    fn term(&self) -> Option<u64> {
+        Some(self.cluster.agent(self.cluster.leader()?)?.0.raft()?.leadership().term)
+    }
+
+    async fn disturb(&mut self, host: HostId) {
+        let ((live, voters), at) = (self.votes(), FaultTarget::At(host));
+        // Autopilot may yet demote a replica that votes.
+        let is_spare = 2 * live.saturating_sub(1 + self.replicas.len()) > voters;
+        if is_spare && self.rng.chance(750_000) {
+            let fault = self
+                .rng
+                .pick(&[Fault::Crash(at, Crash::Power), Fault::Stop(at), Fault::Leave(at), Fault::Isolate(at), Fault::Isolate(at)])
+                .clone();
+            self.retired.extend((fault == Fault::Leave(at)).then_some(host));
+            self.running.remove(&host);
+            self.down.insert(host, self.cluster.faults.inject(&fault, None));
+            until(WITHIN, || self.cluster.agent(host).is_none() || fault == Fault::Isolate(at)).await;
+            return;
+        }
+        let host = self.replicas.first().copied().filter(|replica| self.running.contains(replica)).unwrap_or(host);
+        let is_replica = !self.replicas.remove(&host) && self.replicas.insert(host);
+        note(format!("read_replica of {host} is {is_replica}"));
+        configure(host, "read_replica", json!(is_replica));
+        self.cluster.nodes.crash(host, Crash::Process);
+        self.cluster.nodes.restart(host);
+    }
+
+    async fn repair(&mut self, host: HostId) -> Result<(), String> {
+        match self.rng.below(6) {
+            // Autopilot removes it unaided.
+            0 if self.retired.insert(host) => return Ok(()),
+            1 if self.retired.insert(host) => {
+                let path = format!("/v1/agent/force-leave/{host}{}", self.rng.pick(&["", "?prune"]));
+                return insist(self.any(), Method::PUT, &path, &Value::Null).await.map(drop);
+            }
+            2 if self.cluster.agent(host).is_none() => world::with(|w| w.replace_disk(host)),
+            _ => {}
+        }
+        // A new leader promotes at once, so this one has to be older than the stabilization time.
+        let term = self.term();
+        KernelWait::after(STABILIZATION * 3 / 2).await;
+        let is_new = !self.configuration().contains_key(&host);
+        let watcher = self.cluster.agent(host).and_then(|agent| Some(Sim::spawn(watch(host, agent.0.raft()?.view().index))));
+        self.retired.remove(&host);
+        self.running.insert(host);
+        self.down.remove(&host).into_iter().for_each(|fault| self.cluster.faults.heal(fault));
+        let is_early = is_new && until(STABILIZATION * 9 / 10, || self.configuration().get(&host) == Some(&true)).await;
+        if is_early && self.term() == term {
+            return Err(format!("{host} votes before it was healthy for {STABILIZATION:?}"));
+        }
+        eventually(WITHIN, async || self.compare(host).await).await?;
+        let Some(watcher) = watcher else { return Ok(()) };
+        timeout::<Sim, _>(Duration::from_secs(1), watcher)
+            .await
+            .map(drop)
+            .map_err(|_| format!("{host} has caught up, but a blocking query there waits on"))
+    }
+
+    fn recover(&mut self) -> Result<(), String> {
+        let agents = self.cluster.agents();
+        let survivors = Vec::from_iter(self.running.iter().copied().take(self.rng.within(1..4) as usize));
+        let peers: Value =
+            survivors.iter().map(|host| json!({"id": agents[host].0.node_id().to_string(), "address": host.addr(8300)})).collect();
+        self.running.iter().for_each(|host| self.cluster.nodes.crash(*host, Crash::Power));
+        note(format!("peers.json is {peers}"));
+        for host in &survivors {
+            world::with(|w| w.host(*host).disk_state.put("data/raft", "peers.json", peers.to_string().as_bytes()))
+                .map_err(|e| e.to_string())?;
+            configure(*host, "read_replica", json!(false));
+            self.cluster.nodes.restart(*host);
+        }
+        self.retired.extend(self.running.iter().chain(self.down.keys()).filter(|host| !survivors.contains(host)));
+        (self.running, self.replicas) = (survivors.into_iter().collect(), BTreeSet::new());
+        Ok(())
+    }
+
+    fn any(&mut self) -> HostId {
+        *self.rng.pick(&Vec::from_iter(self.running.iter().copied()))
+    }
+
+    async fn converge(&mut self) -> Result<(), String> {
+        let (host, key) = (self.any(), now().to_string());
+        eventually(WITHIN, async || self.compare(host).await).await?;
+        // Often enough entries for a snapshot.
+        for value in 0..*self.rng.pick(&[1, 20, 20]) {
+            insist(host, Method::PUT, &format!("/v1/kv/{key}"), &json!(value)).await?;
+        }
+        self.keys.push(key);
+        // Followers apply an entry before it is on their own disks.
+        KernelWait::after(Duration::from_secs(1)).await;
+        eventually(WITHIN, async || self.compare(host).await).await
+    }
+
+    async fn compare(&self, via: HostId) -> Result<(), String> {
+        let (configuration, (live, voters), leader) = (self.configuration(), self.votes(), self.cluster.leader());
+        // Autopilot waits ten minutes for a server that gossip does not know, such as a pruned one.
+        let known = leader.and_then(|leader| self.cluster.agent(leader)).map(|agent| agent.view()).unwrap_or_default();
+        let listed: BTreeSet<_> =
+            configuration.keys().filter(|host| !self.retired.contains(host) || !known.contains_key(host)).chain(&self.running).collect();
+        let row = |host: &&HostId| {
+            // A replica keeps its vote while it leads, is down, or is needed for the quorum.
+            let (runs, leads) = (self.running.contains(host), leader == Some(**host));
+            let keeps_vote = configuration.get(host) == Some(&true) && (leads || !runs || 2 * live <= voters + 1);
+            json!({"Name": host.to_string(), "Healthy": runs, "Leader": leads, "Voter": !self.replicas.contains(host) || keeps_vote})
+        };
+        let rows: Value = listed.iter().map(row).collect();
+        let peers: Value = list(&rows).map(|row| json!({"Node": row["Name"], "Leader": row["Leader"], "Voter": row["Voter"]})).collect();
+        let healthy: Value = self.running.iter().map(|host| json!({"Node": {"Node": host.to_string()}})).collect();
+        let (is_whole, tolerance) = (listed.len() == self.running.len(), live.saturating_sub(voters / 2 + 1));
+        let reports = [
+            (via, "operator/autopilot/health", json!({"Healthy": is_whole, "FailureTolerance": tolerance, "Servers": rows})),
+            (via, "operator/autopilot/state", json!({"Healthy": is_whole, "FailureTolerance": tolerance})),
+            (via, "health/service/consul?passing", healthy),
+        ];
+        let copies = self.running.iter().flat_map(|host| {
+            [(*host, "operator/raft/configuration?stale", json!({"Servers": peers})), (*host, "kv/?keys&stale", json!(self.keys))]
+        });
+        for (host, path, pattern) in reports.into_iter().chain(copies) {
+            let (_, actual) = request(host, Method::GET, path, &Value::Null).await?;
+            Expectation { host, observable: Observable::Http(path.into()), pattern }.check(&actual)?;
+        }
+        Ok(())
+    }
+}
