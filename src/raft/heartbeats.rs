@@ -57,7 +57,8 @@ pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Op
         tokio::select! {
             biased;
             changed = leadership.changed() => changed.ok()?,
-            _ = metrics.changed(), if is_idle => {}
+            // The metrics close before the leadership says that Raft has stopped.
+            Ok(()) = metrics.changed(), if is_idle => {}
             () = async { sleep::<R>(interval).await }, if !is_idle => {}
         }
     }
