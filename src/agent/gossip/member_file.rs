@@ -82,6 +82,8 @@ impl<D: Disk> MemberFileWriter<D> {
         let Some(length) = fits else {
             let bytes = member_memory::write(&next.records());
             replace_file(&self.disk, &self.name, &bytes).await?;
+            // The file's directory may be new.
+            self.disk.sync_dir("").await?;
             self.length = Some(bytes.len() as u64);
             self.written = next;
             return Ok(());
@@ -92,7 +94,8 @@ impl<D: Disk> MemberFileWriter<D> {
         let bytes = member_memory::write(&records);
         let file = self.disk.open(&self.name)?;
         file.write_at(length, &bytes)?;
-        if next.left.is_some() {
+        // An agent that remembers no member neither rejoins by itself nor fetches the events that it has missed.
+        if next.left.is_some() || self.written.members.is_empty() {
             file.sync().await?;
         }
         self.length = Some(length + bytes.len() as u64);
