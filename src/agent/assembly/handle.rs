@@ -188,6 +188,7 @@ impl<R: Runtime> Agent<R> {
             ShutdownMode::Leave => self.leave_cluster().await,
             ShutdownMode::Vanish => self.hand_over().await,
         }
+        self.lan().stop_delivery().await;
         self.0.watches.end();
         self.0.proxies.apply(Vec::new(), &self.0.subscriptions);
         self.0.lifecycle.enter(AgentPhase::Left);

@@ -177,6 +177,10 @@ impl<R: Runtime> Driver<R> {
                 self.publish();
                 let _nobody_waits = reply.send(());
             }
+            PoolCommand::StopDelivery { reply } => {
+                self.public = None;
+                let _nobody_waits = reply.send(());
+            }
             PoolCommand::Fire { event, reply } => {
                 self.feed(GossipInput::Fire { event }).await;
                 let _nobody_waits = reply.send(());

@@ -25,6 +25,7 @@ pub(super) enum PoolCommand {
     ForceLeave { name: NodeName, prune: Prune, reply: oneshot::Sender<Result<(), UnknownMember>> },
     KnownClusters { clusters: ClustersByServer, reply: oneshot::Sender<()> },
     SetTags { tags: Tags, reply: oneshot::Sender<()> },
+    StopDelivery { reply: oneshot::Sender<()> },
     Fire { event: UserEvent, reply: oneshot::Sender<()> },
     Ask { ask: QuestionSpec, asker: ReplySender },
     Say { question: Arc<Question>, word: QuestionReply },
@@ -179,6 +180,11 @@ impl<R: Runtime> GossipPool<R> {
     /// Replaces our tags and broadcasts them.
     pub async fn set_tags(&self, tags: Tags) {
         let _moot_if_stopped = self.ask(|reply| PoolCommand::SetTags { tags, reply }).await;
+    }
+
+    /// Stops handing user events and queries to the agent, so that the next process receives later events.
+    pub(crate) async fn stop_delivery(&self) {
+        let _moot_if_stopped = self.ask(|reply| PoolCommand::StopDelivery { reply }).await;
     }
 
     /// Fires a user event of at most [`crate::gossip::MAX_SAID`] bytes. It is queued for broadcast when this returns.
