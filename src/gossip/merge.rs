@@ -93,7 +93,14 @@ impl Gossip {
         let mark = match self.intents.recall(now, &name, alive.incarnation) {
             None => LastingCondition::Here,
             Some(RecentIntent::Leaves) => LastingCondition::Leaving,
-            Some(RecentIntent::Pruned) => return Ok(()),
+            Some(RecentIntent::Pruned) => {
+                // One that was only cut off has not heard of it, and is admitted once it has refuted.
+                if self.reply_limit.allows(now) {
+                    let claim = Claim { kind: ClaimKind::Pruned, about: name, incarnation: alive.incarnation, by: self.setup.name.clone() };
+                    self.transmit(alive.profile.addr, None, Some(&Rumor::Claim(claim)));
+                }
+                return Ok(());
+            }
         };
         let Some(id) = self.place(alive.profile, alive.incarnation, mark, (now, Instant::from_nanos(u64::MAX))) else { return Ok(()) };
         self.wake_prober(now);
