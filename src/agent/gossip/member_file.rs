@@ -4,6 +4,7 @@
 use super::member_memory::{self, LeftInOrder, MemberFile};
 use super::pool::PublishedPool;
 use crate::gossip::MemberStatus;
+use crate::model::simulation::is_planted;
 use crate::runtime::{Disk, DiskFile, Runtime, replace_file, sleep};
 use std::io;
 use std::sync::Arc;
@@ -82,8 +83,10 @@ impl<D: Disk> MemberFileWriter<D> {
         let Some(length) = fits else {
             let bytes = member_memory::write(&next.records());
             replace_file(&self.disk, &self.name, &bytes).await?;
-            // The file's directory may be new.
-            self.disk.sync_dir("").await?;
+            // The file's directory, which is also the keyring's, may be new.
+            if !is_planted("unsynced-keyring") {
+                self.disk.sync_dir("").await?;
+            }
             self.length = Some(bytes.len() as u64);
             self.written = next;
             return Ok(());

@@ -64,7 +64,7 @@ fn merged(mut object: Value, more: Value) -> Value {
 
 /// Replaces an agent's configuration, and returns it.
 pub(super) fn write_files(host: HostId, rng: &mut Prng) -> Value {
-    let services: Vec<Value> = (1..3).filter_map(|number| rng.chance(600_000).then(|| service(host, number, rng))).collect();
+    let services: Vec<Value> = (1..3).flat_map(|number| rng.chance(600_000).then(|| service(host, number, rng))).collect();
     let checks = Vec::from_iter(rng.chance(300_000).then(|| check("", 0, rng)));
     let ttls: Value = [("web", "5s"), ("w*", "6s"), ("*", "7s")].into_iter().filter(|_| rng.chance(600_000)).collect();
     let files = json!({
