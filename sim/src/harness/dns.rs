@@ -1,4 +1,4 @@
-//! A DNS client for A, PTR and SRV queries over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
+//! A DNS client over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
 
 use crate::record::Prng;
 use crate::world;
