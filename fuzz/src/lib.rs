@@ -7,6 +7,7 @@ pub mod catalog_body;
 pub mod definition;
 pub mod dns_message;
 pub mod dns_records;
+pub mod enrollment;
 pub mod filter_expression;
 pub mod gossip_packet;
 pub mod http_answer;

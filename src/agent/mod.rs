@@ -18,6 +18,7 @@ mod support;
 mod wire;
 
 pub use assembly::handle::{Agent, ShutdownMode};
+pub use assembly::identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
 pub use assembly::{certificates::read_certificates, check_start::check_start, reload::ReloadError, start::start};
 pub use production::run_production;
 pub(crate) use support::data_dir::refuse_consul_server;
@@ -27,4 +28,5 @@ pub use support::hooks::{AgentHooks, AgentNotice, ResourceUsage};
 pub use support::log_stream::{LogLines, LogStream, TooManyReaders};
 pub use support::logging::{ECHOED_ERRORS, LATE_HEARTBEATS, log_to_stderr};
 pub use support::start_error::{DefinitionRefused, ScriptsRefused, StartError};
+pub use wire::enrollment::{CertificateRequest, EnrollmentRequest};
 pub use wire::{Answered, FailoverResult, Refusal};

@@ -13,6 +13,7 @@ mod error;
 pub mod event;
 pub mod health;
 pub mod history;
+pub mod identity;
 pub mod json;
 pub mod keyring;
 pub mod kv;

@@ -47,6 +47,10 @@ pub(super) trait CommandEnvironment {
     fn var(&self, name: &str) -> Option<String>;
     /// Whether standard input is a terminal.
     fn stdin_is_terminal(&self) -> bool;
+    /// Asks a yes-or-no question on the terminal. Default: no.
+    fn confirm(&self, _question: &str) -> bool {
+        false
+    }
     /// All of standard input.
     fn stdin(&self) -> io::Result<Vec<u8>>;
     /// One HTTP exchange.

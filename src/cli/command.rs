@@ -20,14 +20,16 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
     ("acl token", "Manages ACL tokens."),
     ("catalog", "Lists the datacenters, nodes and services in the catalog."),
     ("docker", "Helps to run agents in Docker and to set up DNS for containers."),
+    ("join-token", "Manages the tokens that admit new agents."),
     ("kv", "Reads and writes the key-value store."),
+    ("node", "Revokes the credentials of a node."),
     ("operator", "Manages Raft peers and autopilot."),
     ("operator autopilot", "Shows and configures autopilot, which tracks server health."),
     ("operator raft", "Manages Raft peers and leadership."),
     ("operator usage", "Shows the size of the catalog."),
     ("services", "Registers, deregisters and inspects services."),
     ("snapshot", "Saves, restores and inspects backups of the cluster state."),
-    ("tls", "Creates a CA and certificates for TLS."),
+    ("tls", "Creates certificates for TLS, and rotates the built-in CA."),
     ("tls ca", "Creates a certificate authority (CA)."),
     ("tls cert", "Creates certificates signed by the CA."),
 ];
@@ -53,7 +55,15 @@ pub(super) fn children(prefix: &str) -> BTreeMap<&'static str, &'static str> {
 
 /// All commands, in alphabetical order.
 pub(super) fn commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
-    let tables = [COMMANDS, super::acl::COMMANDS, kv::COMMANDS, operator::COMMANDS, services::COMMANDS, snapshot::COMMANDS];
+    let tables = [
+        COMMANDS,
+        super::acl::COMMANDS,
+        super::identity::COMMANDS,
+        kv::COMMANDS,
+        operator::COMMANDS,
+        services::COMMANDS,
+        snapshot::COMMANDS,
+    ];
     let mut all: Vec<&CliCommand> = tables.into_iter().flatten().collect();
     all.sort_by_key(|command| command.name);
     all.into_iter()

@@ -16,7 +16,7 @@ const BY_PURPOSE: [(&str, &str); 6] = [
     ("Workloads:", "run, proxy, maint, docker, registrator"),
     ("Events:", "event, query, exec"),
     ("Cluster:", "join, leave, force-leave, tags, operator, snapshot"),
-    ("Security:", "acl, login, logout, tls, keygen, keyring"),
+    ("Security:", "acl, login, logout, tls, keygen, keyring, join-token, node"),
     ("Diagnostics:", "info, monitor, debug, rtt, version"),
     ("Setup:", "validate, reload, completion, man"),
 ];

@@ -16,6 +16,7 @@ mod files;
 mod help;
 mod http;
 mod https;
+mod identity;
 mod info;
 mod join;
 mod keyring;
@@ -143,9 +144,12 @@ fn serve(config: Config, args: &Args) -> ExitCode {
     run_production(
         config,
         move || agent::configuration(&again),
-        |agent| match agent.config().log_json {
-            true => tracing::info!(version = crate::VERSION, "{product} agent running!"),
-            false => say(&agent::banner(agent.config(), agent.node_id()).replacen("Muster", product, 1)),
+        |agent| {
+            say(&identity::founding_notice(agent.config(), agent.invitations(), &ThisProcess));
+            match agent.config().log_json {
+                true => tracing::info!(version = crate::VERSION, "{product} agent running!"),
+                false => say(&agent::banner(agent.config(), agent.node_id()).replacen("Muster", product, 1)),
+            }
         },
     )
 }
@@ -170,6 +174,12 @@ impl CommandEnvironment for ThisProcess {
 
     fn stdin_is_terminal(&self) -> bool {
         io::stdin().is_terminal()
+    }
+
+    fn confirm(&self, question: &str) -> bool {
+        let mut line = String::new();
+        let asked = write!(io::stderr(), "{question} [y/N] ").and_then(|()| io::stdin().read_line(&mut line));
+        asked.is_ok() && ["y", "yes"].contains(&line.trim().to_lowercase().as_str())
     }
 
     fn stdin(&self) -> io::Result<Vec<u8>> {

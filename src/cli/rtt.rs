@@ -41,12 +41,12 @@ struct Datacenter {
 #[derive(Deserialize)]
 struct AgentSelfBody {
     #[serde(rename = "Config")]
-    config: AgentIdentity,
+    config: AskedAgent,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct AgentIdentity {
+struct AskedAgent {
     node_name: String,
     datacenter: String,
 }
@@ -75,7 +75,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 fn own_name(client: &Client<'_>, wan: bool) -> Result<String, String> {
     let itself: AgentSelfBody =
         client.json("/v1/agent/self", QueryParams::default()).map_err(|e| format!("Unable to look up agent info: {e}"))?;
-    let AgentIdentity { node_name, datacenter } = itself.config;
+    let AskedAgent { node_name, datacenter } = itself.config;
     Ok(if wan { format!("{node_name}.{datacenter}") } else { node_name })
 }
 

@@ -1,8 +1,10 @@
 //! The `acl` block and the legacy `acl_*` keys. If both are set, the block wins.
 
 use super::error::Problem;
+use super::identity::{self, IdentityMode};
 use super::reader::SettingsReader;
 use crate::model::Secret;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -32,7 +34,7 @@ pub struct AclSettings {
 }
 
 /// The decision when no rule matches.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DefaultPolicy {
     /// Everything is allowed, except reading or changing ACLs.
     #[default]
@@ -52,7 +54,7 @@ impl DefaultPolicy {
 }
 
 /// The policy for a token that cannot be confirmed with the leader.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DownPolicy {
     /// Everything is allowed, except reading or changing ACLs.
     Allow,
@@ -117,7 +119,7 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
     if old_form {
         reader.warnings.push("The 'acl_datacenter' field is deprecated. Use 'primary_datacenter' and 'acl.enabled' instead.".to_owned());
     }
-    let enabled = reader.switch("acl.enabled", old_form);
+    let enabled = reader.switch("acl.enabled", old_form || identity::mode(reader) == IdentityMode::Secure);
     let default_policies = [("allow", DefaultPolicy::Allow), ("deny", DefaultPolicy::Deny)];
     let default_policy = choice(reader, &["acl.default_policy", "acl_default_policy"], &default_policies);
     if !enabled && default_policy == DefaultPolicy::Deny {

@@ -1,6 +1,7 @@
 //! Bind and advertise addresses.
 
 use super::error::Problem;
+use super::identity::{self, IdentityMode};
 use super::reader::SettingsReader;
 use super::template;
 use super::{Listen, SocketAccess};
@@ -117,7 +118,7 @@ fn listen(reader: &mut SettingsReader<'_>, role: AgentRole, bind: IpAddr) -> Lis
         http: at(http, http_port),
         socket_access: if http_sockets.is_empty() { SocketAccess::default() } else { socket_access(reader) },
         http_sockets,
-        https: at(https, reader.port("ports.https", 0)),
+        https: at(https, reader.port("ports.https", if identity::mode(reader) == IdentityMode::Secure { 8501 } else { 0 })),
         dns: at(dns, reader.port("ports.dns", 8600)),
     }
 }

@@ -4,7 +4,9 @@ use super::addresses::{self, AgentRole};
 use super::changed_keys::MergedSettings;
 use super::definition::meta::{MetaOwner, broken_rules};
 use super::error::{ConfigError, Problem};
+use super::federation::federation;
 use super::host::Host;
+use super::identity::{self, IdentityMode};
 use super::load::DefaultsProfile;
 use super::reader::SettingsReader;
 use super::registration;
@@ -19,7 +21,8 @@ use std::time::Duration;
 pub(super) fn config(settings: &Settings, host: &Host, profile: DefaultsProfile) -> Result<Config, ConfigError> {
     let is_part = profile == DefaultsProfile::Files && settings.text("data_dir").is_none_or(str::is_empty);
     let mut reader = SettingsReader { settings, host, is_part, problems: Vec::new(), warnings: Vec::new() };
-    let config = read(&mut reader, profile).inspect(|config| warn_of_open_exec(&mut reader, config));
+    let config = read(&mut reader, profile).map(|config| identity::complete(&mut reader, config));
+    let config = config.inspect(|config| warn_of_open_exec(&mut reader, config));
     let (problems, warnings) = (reader.problems, reader.warnings);
     match config {
         Some(config) if problems.is_empty() => Ok(Config { warnings, ignored_keys: settings.without_effect(), ..config }),
@@ -32,8 +35,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     let (datacenter, node_name, node_id, data_dir) = (datacenter(reader), node_name(reader), node_id(reader), data_dir(reader, profile));
     let (bootstrap_expect, mut addresses) = (cluster::bootstrap_expect(reader, role, profile), addresses::read(reader, role));
     let tls = tls(reader, role == AgentRole::Server, datacenter.as_ref(), &mut addresses.listen);
-    let federation = super::federation::federation(reader, datacenter.as_ref());
-    let ((default_query_time, max_query_time), defined) = (query_times(reader), registration::definitions(reader));
+    let (federation, times, defined) = (federation(reader, datacenter.as_ref()), query_times(reader), registration::definitions(reader));
     Some(Config {
         node_name: node_name?,
         node_id,
@@ -48,6 +50,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         read_replica: read_replica(reader, role),
         listen: addresses.listen,
         tls,
+        identity: identity::identity(reader, role == AgentRole::Server),
         acl: super::acl::acl(reader, federation.primary.is_none()),
         federation,
         advertise_addr: addresses.advertise,
@@ -72,8 +75,8 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         http: tuning::http(reader),
         dns: dns::dns(reader),
         discovery_max_stale: reader.span("discovery_max_stale", Duration::ZERO, Duration::ZERO),
-        default_query_time,
-        max_query_time,
+        default_query_time: times.0,
+        max_query_time: times.1,
         leave_drain_time: reader.span("performance.leave_drain_time", Duration::from_secs(5), Duration::ZERO),
         rpc_hold_timeout: reader.span("performance.rpc_hold_timeout", Duration::from_secs(7), Duration::ZERO),
         log_level: log_level(reader),
@@ -108,7 +111,7 @@ fn query_times(reader: &mut SettingsReader<'_>) -> (Duration, Duration) {
 fn tls(reader: &mut SettingsReader<'_>, server: bool, datacenter: Option<&Datacenter>, listen: &mut Listen) -> TlsSettings {
     let name = server_name(reader, datacenter);
     let tls = tls::tls(reader, server, name);
-    if tls.https.identity.is_none() && !listen.https.is_empty() {
+    if tls.https.identity.is_none() && !listen.https.is_empty() && identity::mode(reader) == IdentityMode::Files {
         reader.warnings.push("ports.https: nothing listens there without cert_file and key_file; HTTP is on ports.http".to_owned());
         listen.https.clear();
     }

@@ -116,6 +116,7 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
         "Policies and roles are cached with their token.",
         "Set acl.token_ttl.",
     ),
+    ("auto_config.authorization.static.allow_reuse", Harmless, "A JWT can be used until it expires.", "Nothing."),
     ("raft_boltdb raft_logstore", Harmless, "The Raft log has its own format, and needs no tuning.", "Nothing."),
 ];
 
@@ -138,13 +139,17 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
     let mut ignored: BTreeSet<String> = settings.without_effect().into_iter().collect();
     let mut found = vec![mesh(&settings, mesh_services, take(&mut ignored, MESH_KEYS, |_| true))];
     let mut add = |impact, causes, effect, advice| found.push(ConsulDifference { impact, causes, effect, advice });
-    let are_on =
-        |keys: &[&str]| keys.iter().filter(|key| settings.switch(key) == Some(true)).map(|key| (*key).to_owned()).collect::<Vec<_>>();
-    let by_hand = "Make a certificate for each client agent with 'muster tls cert create -client', and set cert_file and key_file there.";
-    add(Refused, are_on(&["auto_encrypt.tls", "auto_config.enabled"]), "Agents get no certificates or settings from servers.", by_hand);
-    let mut issuing = are_on(&["auto_encrypt.allow_tls"]);
-    issuing.extend(take(&mut ignored, "auto_config.authorization", |key| asks_for_something(&settings, key)));
-    add(Lost, issuing, "This server issues no certificates or settings to client agents.", by_hand);
+    let sets_ca = |block| {
+        ["caprovider", "caconfig"].iter().flat_map(|key| children(block, key)).any(|value| *value != ConfigTree::Text("consul".into()))
+    };
+    if matches!(settings.at("connect"), Some(SettingValue::Open(blocks)) if blocks.iter().any(sets_ca)) {
+        add(
+            Changed,
+            vec!["connect.ca_provider".to_owned(), "connect.ca_config".to_owned()],
+            "Agents get certificates from the built-in CA, with a key that it generates.",
+            "Set certificate_ttl for their lifetime. For another CA, use cert_file and key_file.",
+        );
+    }
     for (starts, impact, effect, advice) in MISSING {
         add(*impact, take(&mut ignored, starts, |key| asks_for_something(&settings, key)), effect, advice);
     }
@@ -268,13 +273,7 @@ mod tests {
     fn the_worst_comes_first_and_a_feature_that_is_off_is_harmless() {
         check(
             r#"disable_update_check = true start_join = ["a"] ui = true audit { enabled = true } auto_encrypt { tls = true } bogus = 1"#,
-            &[
-                (Refused, "auto_encrypt.tls"),
-                (Unprotected, "audit"),
-                (Lost, "ui"),
-                (Changed, "start_join"),
-                (Harmless, "disable_update_check"),
-            ],
+            &[(Unprotected, "audit"), (Lost, "ui"), (Changed, "start_join"), (Harmless, "disable_update_check")],
         );
         check(
             r#"ui = false partition = "default" peering { enabled = false } limits { request_limits { mode = "disabled" read_rate = -1 } }"#,

@@ -17,6 +17,7 @@ mod gossip;
 mod hcl;
 mod hcl_lexer;
 mod host;
+mod identity;
 mod join;
 mod keys;
 mod load;
@@ -51,6 +52,7 @@ pub use flags::Flag;
 pub use gossip::{GossipEncryption, GossipTuning};
 pub(crate) use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
+pub use identity::{IdentityMode, IdentitySettings, IntroAuthorizer, check_sans};
 pub use join::{CloudProvider, CloudQuery, JoinEntry};
 pub use keys::key_reference;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
@@ -100,6 +102,8 @@ pub struct Config {
     pub bootstrap_expect: u32,
     /// `read_replica` (`non_voting_server`): replicate but never vote.
     pub read_replica: bool,
+    /// `secure`, `auto_encrypt` and `auto_config`.
+    pub identity: IdentitySettings,
     /// Where to listen.
     pub listen: Listen,
     /// `advertise_addr`: the address advertised to other agents.

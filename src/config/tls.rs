@@ -2,6 +2,7 @@
 //! `ca_file`.
 
 use super::error::Problem;
+use super::identity::{self, IdentityMode};
 use super::reader::SettingsReader;
 use super::tls_names::{CipherSuites, TlsVersion, cipher_suites, min_version};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,8 @@ pub struct TlsSettings {
     /// `enable_agent_tls_for_checks`: health checks trust the CAs of [`rpc`](TlsSettings::rpc), and present its
     /// certificate.
     pub for_checks: bool,
+    /// Whether this server lets agents without a certificate ask for one.
+    pub accepts_enrollment: bool,
 }
 
 /// The certificates and rules for one kind of connection.
@@ -147,22 +150,25 @@ impl KeyNames<'_, '_> {
 
 /// Reads all TLS keys. `server_name` is the DNS name in server certificates.
 pub(super) fn tls(reader: &mut SettingsReader<'_>, server: bool, server_name: String) -> TlsSettings {
-    let rpc = KeyNames { reader: &mut *reader, block: "tls.internal_rpc" }.files("verify_incoming_rpc");
+    let mode = identity::mode(reader);
+    let mut rpc = KeyNames { reader: &mut *reader, block: "tls.internal_rpc" }.files("verify_incoming_rpc");
+    rpc.verify_incoming |= mode == IdentityMode::Secure;
     let https = KeyNames { reader: &mut *reader, block: "tls.https" }.files("verify_incoming_https");
     let names = KeyNames { reader: &mut *reader, block: "tls.internal_rpc" };
-    let verify_server_hostname = names.switch_or_old("verify_server_hostname", "verify_server_hostname").unwrap_or(false);
+    let verify_server_hostname =
+        names.switch_or_old("verify_server_hostname", "verify_server_hostname").unwrap_or(false) || mode == IdentityMode::Secure;
     let verify_outgoing = names.switch("verify_outgoing").unwrap_or_else(|| names.reader.switch("verify_outgoing", false));
     let for_checks = reader.switch("enable_agent_tls_for_checks", false);
     let settings = TlsSettings {
         rpc,
         https,
-        verify_outgoing: verify_outgoing || verify_server_hostname,
+        verify_outgoing: verify_outgoing || verify_server_hostname || mode != IdentityMode::Files,
         verify_server_hostname,
         server_name,
         for_checks,
+        accepts_enrollment: server && identity::issues(reader),
     };
-    refuse_what_cannot_be_verified(reader, &settings);
-    refuse_automatic_certificates(reader, server);
+    refuse_what_cannot_be_verified(reader, &settings, mode);
     if (settings.verify_outgoing || settings.rpc.verify_incoming) && !settings.verify_server_hostname {
         reader.warnings.push(
             "verify_server_hostname is off: any certificate signed by the CA, even a client agent's, is enough to act as a server"
@@ -172,9 +178,9 @@ pub(super) fn tls(reader: &mut SettingsReader<'_>, server: bool, server_name: St
     settings
 }
 
-fn refuse_what_cannot_be_verified(reader: &mut SettingsReader<'_>, settings: &TlsSettings) {
+fn refuse_what_cannot_be_verified(reader: &mut SettingsReader<'_>, settings: &TlsSettings, mode: IdentityMode) {
     let mut rules = Vec::new();
-    for files in [&settings.rpc, &settings.https] {
+    for files in [&settings.rpc, &settings.https].into_iter().filter(|_| mode == IdentityMode::Files) {
         if files.verify_incoming && !files.has_authorities() {
             rules.push("VerifyIncoming set but no CA certificates were provided: set ca_file or ca_path");
         } else if files.verify_incoming && files.identity.is_none() {
@@ -182,31 +188,17 @@ fn refuse_what_cannot_be_verified(reader: &mut SettingsReader<'_>, settings: &Tl
         }
     }
     if settings.verify_outgoing && !settings.rpc.has_authorities() {
-        rules.push("VerifyOutgoing set, and no CA certificate provided! Set ca_file or ca_path");
+        rules.extend(match mode {
+            IdentityMode::Files => Some("VerifyOutgoing set, and no CA certificate provided! Set ca_file or ca_path"),
+            IdentityMode::AutoEncrypt | IdentityMode::AutoConfig => {
+                Some("auto_encrypt.tls and auto_config.enabled need ca_file or ca_path, to verify the server that gets this agent's token")
+            }
+            IdentityMode::Secure => None,
+        });
     }
     rules.dedup();
     for rule in rules {
         // In a partial configuration, other files may supply what is missing.
         if reader.is_part { reader.warnings.push(rule.to_owned()) } else { reader.broken(rule) }
-    }
-}
-
-/// Automatic certificates need a service mesh CA, which Muster does not have.
-fn refuse_automatic_certificates(reader: &mut SettingsReader<'_>, server: bool) {
-    const INSTEAD: &str =
-        "is not built. Make a certificate for this agent with 'muster tls cert create -client' and set ca_file, cert_file and key_file";
-    let (asks, allows) = (reader.switch("auto_encrypt.tls", false), reader.switch("auto_encrypt.allow_tls", false));
-    match (asks, allows, server) {
-        (true, _, true) => reader.broken("auto_encrypt.tls can only be used on a client."),
-        (_, true, false) => reader.broken("auto_encrypt.allow_tls can only be used on a server."),
-        (true, _, false) => reader.broken(format!("auto_encrypt.tls {INSTEAD}")),
-        (_, true, true) => {
-            let warning = "auto_encrypt.allow_tls has no effect: agents that ask for a certificate get none. 'muster tls cert create -client' makes one";
-            reader.warnings.push(warning.to_owned());
-        }
-        (false, false, _) => {}
-    }
-    if reader.switch("auto_config.enabled", false) {
-        reader.broken(format!("auto_config.enabled {INSTEAD}"));
     }
 }

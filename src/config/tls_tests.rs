@@ -60,10 +60,19 @@ fn what_cannot_be_verified_is_refused() {
         ("tls_min_version = \"tls14\"", "tls_min_version"),
         ("tls_cipher_suites = \"nope\"", "tls_cipher_suites: invalid tls cipher suites: unsupported cipher \"nope\""),
         ("tls_cipher_suites = \"TLS_RSA_WITH_AES_128_CBC_SHA\"", "none of these cipher suites is built in: TLS_RSA_WITH_AES_128_CBC_SHA"),
-        ("auto_encrypt { tls = true }", "muster tls cert create -client"),
+        ("auto_encrypt { tls = true }", "need ca_file or ca_path"),
         ("auto_encrypt { allow_tls = true }", "auto_encrypt.allow_tls can only be used on a server."),
         ("server = true auto_encrypt { tls = true }", "auto_encrypt.tls can only be used on a client."),
-        ("auto_config { enabled = true }", "auto_config.enabled is not built"),
+        ("auto_config { enabled = true }", "without auto_config.server_addresses"),
+        ("auto_encrypt { tls = true dns_san = [\"Server.dc2.consul\"] }", "matches the name of servers"),
+        ("auto_encrypt { tls = true dns_san = [\"*.dc1.consul\"] }", "matches the name of servers"),
+        ("auto_encrypt { tls = true dns_san = [\"server.dc1.consul.\"] }", "must be a DNS name"),
+        ("auto_encrypt { tls = true ip_san = [\"web\"] }", "must be an IP address"),
+        ("secure = true auto_encrypt { tls = true }", "set only one"),
+        ("secure = true acl { default_policy = \"allow\" }", "cannot be combined with acl.default_policy"),
+        ("secure = true acl { enabled = false }", "cannot be combined with acl.enabled"),
+        ("secure = true addresses { http = \"0.0.0.0\" }", "outside loopback"),
+        ("join_token = \"mjt1_abc\"", "is truncated or mistyped"),
     ] {
         let refusal = parse(text).expect_err(text);
         assert!(refusal.contains(why), "{text}: {refusal}");
@@ -73,7 +82,7 @@ fn what_cannot_be_verified_is_refused() {
 #[test]
 fn what_is_not_built_is_told_and_left_out() {
     let told = |text: &str| config(text).warnings.join("\n");
-    assert!(told("server = true auto_encrypt { allow_tls = true }").contains("auto_encrypt.allow_tls has no effect"));
+    assert!(told("server = true auto_encrypt { allow_tls = true }").contains("issues no certificates until it has cert_file"));
     assert!(told("tls_min_version = \"tls10\"").contains("tls10 is not spoken any more"));
     assert!(told("cert_file = \"a\"").contains("cert_file has no effect without key_file"));
     assert!(told("ports { https = 8501 }").contains("ports.https: nothing listens there without cert_file and key_file"));
@@ -103,4 +112,10 @@ fn an_old_key_for_one_side_is_stronger_than_the_defaults() {
     assert_eq!(of("verify_incoming_https = false verify_incoming = true"), (true, true, true));
     let named = config(&format!("{FILES} verify_server_hostname = true tls {{ defaults {{ verify_server_hostname = false }} }}"));
     assert!(named.tls.verify_server_hostname);
+}
+
+#[test]
+fn a_secure_agent_serves_plain_http_on_loopback_only() {
+    let listen = config("secure = true client_addr = \"0.0.0.0\"").listen;
+    assert_eq!(format!("{:?} {:?} {:?}", listen.http, listen.https, listen.dns), "[127.0.0.1:8500] [0.0.0.0:8501] [0.0.0.0:8600]");
 }

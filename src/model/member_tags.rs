@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// Prefixes operator tags in gossip, so that no release mistakes one for its own: `role=consul` must not make a server.
 const PREFIX: &str = "tag.";
 /// The agent's own tags, which operator tags must not shadow. `role` is left to the operator, as it is in Serf.
-const RESERVED: &str = "acls bootstrap build dc expect format ft_fs ft_si id nonvoter port raft_vsn read_replica segment use_tls \
+const RESERVED: &str = "acls bootstrap build ca_root dc expect format ft_fs ft_si id nonvoter port raft_vsn read_replica segment use_tls \
     vsn vsn_max vsn_min wan_addr wan_join_port";
 const MAX_TAGS: usize = 16;
 /// Names and values together. The rest of what gossip allows is for the prefixes and the agent's own tags.

@@ -1,6 +1,6 @@
 //! ACL token secrets, and the identity of a caller.
 
-use ring::digest::{SHA256, digest};
+use super::sha256;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cmp::Ordering;
 use std::fmt;
@@ -21,8 +21,7 @@ impl Secret {
 
     /// The secret with this text.
     pub fn new(text: &str) -> Secret {
-        let digest = digest(&SHA256, text.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes");
-        Secret(Arc::new((digest, text.into())))
+        Secret(Arc::new((sha256(text.as_bytes()), text.into())))
     }
 
     /// Like `new`, but `None` for an empty string, which means "no token" everywhere.

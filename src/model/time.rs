@@ -83,6 +83,12 @@ impl Timestamp {
         Timestamp(nanos)
     }
 
+    /// The time `span` later.
+    #[must_use]
+    pub fn after(self, span: Duration) -> Timestamp {
+        Timestamp(self.0.saturating_add(span.as_nanos().try_into().unwrap_or(u64::MAX)))
+    }
+
     /// Nanoseconds since the epoch.
     pub const fn as_unix_nanos(self) -> u64 {
         self.0

@@ -44,6 +44,8 @@ pub enum Table {
     Checks,
     /// Autopilot's configuration.
     Autopilot,
+    /// The built-in CA's roots and revocations.
+    Trust,
     /// Sessions.
     Sessions,
     /// Pending expirations. Only the leader waits on these.

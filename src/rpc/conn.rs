@@ -58,8 +58,13 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
         Ok(wire) => {
             count(&side.counters.connected);
             queue.note(|peer| (peer.is_connected, peer.is_upgraded) = (true, wire.is_upgraded()));
+            let revoked = side.tls.revoked(wire.stream().issued_peer());
             let mut carrier = ConnectionDriver::<R, _>::new(&queue, &side, peer, wire);
-            let cause = std::future::poll_fn(|cx| carrier.poll(cx)).await;
+            let cause = tokio::select! {
+                biased;
+                why = revoked => Cause::Tls(why),
+                cause = std::future::poll_fn(|cx| carrier.poll(cx)) => cause,
+            };
             let unfinished: BTreeSet<u64> = carrier.wire.large_out().unfinished().collect();
             queue.keep_sent(|id| !unfinished.contains(&id));
             if queue.end(&cause) > 0 {

@@ -10,6 +10,7 @@
 
 mod conn;
 mod counters;
+mod enrollment;
 mod error;
 mod frame;
 mod hello;
@@ -26,6 +27,7 @@ mod tests;
 mod wire;
 
 pub use counters::{CounterValues, Counters};
+pub use enrollment::enroll;
 pub use error::{CallError, Cause};
 pub use frame::{Frame, FrameError, FrameKind, read_frame};
 pub use hello::{Hello, PeerRole};
@@ -34,6 +36,7 @@ pub use pool::{CallTimeout, RpcPool};
 pub use serve::serve;
 
 use crate::runtime::watch;
+use crate::tls::PublicPoint;
 use bytes::Bytes;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -70,6 +73,12 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// awaits delays that peer's other calls, so spawn such work. The future is dropped on cancellation, timeout or
     /// connection loss, so also spawn work that must complete.
     fn handle(&self, caller: Caller, method: Method, body: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send;
+
+    /// Handles the request of an agent that has proved only that it holds `key`. Default: refuses it.
+    fn enroll(&self, peer: SocketAddr, key: PublicPoint, body: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send {
+        drop((peer, key, body));
+        std::future::ready(Err("this server issues no certificates".to_owned()))
+    }
 
     /// Watches this server's status. Default: always serving.
     fn status(&self) -> watch::Receiver<ServerStatus> {

@@ -1,6 +1,7 @@
 //! The RPC server. One task per connection drives its reads, handlers and writes.
 
 use super::counters::{Counters, count};
+use super::enrollment::PendingEnrollment;
 use super::frame::{Frame, FrameKind};
 use super::hello::{self, Hello};
 use super::serving::Serving;
@@ -176,7 +177,8 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     let side = &*place.side;
     let limits = side.limits.current();
     let (mut wire, them, _place_of_client_agent) = match timeout::<R, _>(limits.handshake, meet::<R, H, S>(side, stream, kept)).await {
-        Ok(Ok((wire, them, place))) => {
+        Ok(Ok(AcceptedPeer::Enrolling(request, _place))) => return Box::pin(request.answer::<R>(&side.handler, peer)).await,
+        Ok(Ok(AcceptedPeer::Agent(wire, them, place))) => {
             tracing::debug!(%peer, node = %them.node, role = ?them.role, "rpc: connected");
             (wire, them, place)
         }
@@ -196,8 +198,13 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
         let handler = side.handler.clone();
         async move { (id, handler.handle(caller, method, body).await) }
     };
+    let revoked = side.tls.revoked(wire.stream().issued_peer());
     let mut serving = Serving::<R, _, _, _>::new(wire, start, &limits, &side.counters);
-    let why = absorb_own_wakes(|| false, serving.run(side.handler.status())).await;
+    let why = tokio::select! {
+        biased;
+        why = revoked => why,
+        why = absorb_own_wakes(|| false, serving.run(side.handler.status())) => why,
+    };
     if serving.in_flight() > 0 {
         count(&side.counters.lost);
     }
@@ -206,16 +213,25 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
 
 type AgentFrames<S> = FrameStream<MaybeTls<PeekedStream<S>>>;
 
+/// A connection after its handshakes, with its reserved slot if it needed one.
+enum AcceptedPeer<S> {
+    Agent(AgentFrames<S>, Hello, Option<OwnedSemaphorePermit>),
+    Enrolling(PendingEnrollment<PeekedStream<S>>, Option<OwnedSemaphorePermit>),
+}
+
 /// Performs the TLS and hello handshakes. A plaintext peer is told why it is rejected.
 async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
     stream: S,
     kept: Option<OwnedSemaphorePermit>,
-) -> Result<(AgentFrames<S>, Hello, Option<OwnedSemaphorePermit>), String> {
+) -> Result<AcceptedPeer<S>, String> {
     let (stream, admission) = side.tls.accept_agent(stream).await.map_err(|refused| refused.to_string())?;
+    if admission == PeerAdmission::Enrollment {
+        return Ok(AcceptedPeer::Enrolling(PendingEnrollment::receive(stream).await?, kept));
+    }
     let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
     let (them, place) = greet::<R, H, _>(side, &mut wire, kept, admission).await?;
-    Ok((wire, them, place))
+    Ok(AcceptedPeer::Agent(wire, them, place))
 }
 
 /// Reads and answers the hello. Returns the peer's identity, and a client agent's reserved slot if it needed one. The
@@ -234,6 +250,7 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     })?;
     let met = match first.kind {
         FrameKind::Hello if admission == PeerAdmission::Nobody => Err(PLAINTEXT.to_owned()),
+        FrameKind::Hello if admission == PeerAdmission::Revoked => Err("the certificate of this node is revoked".to_owned()),
         FrameKind::Hello if kept.is_some() => side.hello.meet(&first.body).and_then(|them| match them.role {
             PeerRole::Server => Ok((them, None)),
             PeerRole::Client => match side.kept.client_agents.clone().try_acquire_owned() {

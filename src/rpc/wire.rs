@@ -49,6 +49,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         FrameStream { stream, limit, input, output, unflushed: false, clock: None, large_out, large_in, is_paced: true, receiving: None }
     }
 
+    pub(super) fn stream(&self) -> &S {
+        &self.stream
+    }
+
     /// Switches to protocol 2.
     pub(super) fn upgrade(&mut self, clock: fn() -> Instant) {
         self.clock = Some(clock);

@@ -4,6 +4,7 @@ use super::acl::{AclCommand, AclRow, AuthRow};
 use super::autopilot::AutopilotSettings;
 use super::checks::CheckSpec;
 use super::coordinates::Located;
+use super::identity::IdentityCommand;
 use super::nodes::NodeSpec;
 use super::queries::QueryCommand;
 use super::restore::RestoreCommand;
@@ -79,6 +80,8 @@ pub enum Command {
     },
     /// Leader-internal: sets the cluster ID unless there is one. Returns [`Reply::Done`].
     NameCluster(u64),
+    /// Server-internal: changes the built-in CA, join tokens or enrolled nodes. Returns [`Reply::Done`].
+    Identity(Box<IdentityCommand>),
 }
 
 /// The position of a write among all writes of one agent.

@@ -16,6 +16,7 @@ mod command;
 pub mod coordinates;
 mod dotted_names;
 mod format;
+pub mod identity;
 mod interner;
 mod invariants;
 pub mod kv;
@@ -67,6 +68,7 @@ pub struct State {
     queries: queries::Queries,
     /// Behind one pointer: the state is cloned for every batch, and these seldom change.
     acl: Arc<acl::AclTables>,
+    identity: Arc<identity::IdentityTable>,
     lineage: restore::Lineage,
     cluster: Option<u64>,
     format: FormatLevel,
@@ -139,6 +141,7 @@ impl State {
             Command::Restore(command) => self.restore(log, stamped.at, command, &mut touched),
             Command::Query(command) => queries::apply(self, index, command, &mut touched),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(at, command, &mut touched),
+            Command::Identity(command) => identity::apply(self, at, command, &mut touched),
             Command::NameCluster(id) => {
                 self.cluster.get_or_insert(*id);
                 Reply::Done
@@ -202,6 +205,7 @@ impl State {
             .max(self.autopilot.index())
             .max(self.queries.index())
             .max(self.acl.index())
+            .max(self.identity.marks.0)
             .max(self.sessions.index)
             .max(self.coordinates.index)
             .max(self.restored_at())
@@ -215,6 +219,11 @@ impl State {
     /// Tokens, policies and roles.
     pub fn acl(&self) -> &acl::AclTables {
         &self.acl
+    }
+
+    /// The built-in CA, join tokens and enrolled nodes.
+    pub fn identity(&self) -> &Arc<identity::IdentityTable> {
+        &self.identity
     }
 
     /// Prepared queries.

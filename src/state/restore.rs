@@ -5,7 +5,7 @@
 //! theirs, and if those are higher than this cluster's, its indexes jump past them.
 
 use super::snapshot::{Loader, SnapshotOrigin};
-use super::{Reply, State};
+use super::{AppliedAt, Reply, State, identity};
 use crate::model::{Index, Timestamp, Touched, octets};
 use bytes::Bytes;
 use imbl::Vector;
@@ -121,7 +121,7 @@ impl State {
             RestoreCommand::Commit { restore } if self.lineage.last == *restore => Reply::Took(true),
             RestoreCommand::Commit { restore } => match self.restoring.take_if(|on| on.restore == *restore) {
                 Some(on) => match on.loader.finish() {
-                    Ok(state) => self.replace(log, *restore, state, touched),
+                    Ok(state) => self.replace(log, at, *restore, state, touched),
                     Err(e) => Reply::Refused(e.to_string()),
                 },
                 None => superseded(),
@@ -149,7 +149,7 @@ impl State {
         }
     }
 
-    fn replace(&mut self, log: Index, restore: u128, mut state: State, touched: &mut Touched) -> Reply {
+    fn replace(&mut self, log: Index, now: Timestamp, restore: u128, mut state: State, touched: &mut Touched) -> Reply {
         let last = state.last_change();
         if last > HIGHEST {
             return Reply::Refused(format!("its last change has index {last}, which leaves no room for more"));
@@ -161,6 +161,7 @@ impl State {
         // The format level describes this cluster's servers, not the restored data.
         state.format = self.format;
         state.cluster = self.cluster;
+        identity::carry_over(self, &mut state, AppliedAt { index: at, at: now, format: self.format }, touched);
         *self = state;
         touched.add_everything();
         Reply::Took(true)

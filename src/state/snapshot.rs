@@ -16,6 +16,7 @@ use super::acl::{AclSection, ReplicationSection};
 use super::autopilot::AutopilotRow;
 use super::checks::StoredHistory;
 use super::coordinates::Located;
+use super::identity::IdentityRow;
 use super::kv::{Entry, TreeTombstone};
 use super::nodes::fold;
 use super::queries::section::{self as queries, QuerySection};
@@ -70,6 +71,8 @@ enum SnapshotSection {
     /// This and the next variant describe the cluster and not its data, so archives omit them.
     Cluster(u64),
     AclReplication(ReplicationSection),
+    /// Rows of the identity table, with its indexes. Not in archives.
+    Identity(Vec<IdentityRow>, (Index, Index)),
 }
 
 impl SnapshotSection {
@@ -93,6 +96,7 @@ impl SnapshotSection {
             SnapshotSection::Format(level) => *level,
             SnapshotSection::Acl(section) => section.needs(),
             SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
+            SnapshotSection::Identity(..) => FormatLevel::IDENTITY,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
             SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => FormatLevel::FEDERATION,
         }
@@ -119,12 +123,17 @@ impl State {
         let trees = (!self.kv.tree_tombstones.is_empty()).then(|| SnapshotSection::TreeTombstones(self.kv.tree_tombstones.clone()));
         let federation =
             self.acl.replication_sections().map(SnapshotSection::AclReplication).chain(self.cluster.map(SnapshotSection::Cluster));
+        let identity = batches(self.identity.rows(), |_| size_of::<IdentityRow>());
+        // The empty batch carries the indexes of a table without rows.
+        let identity =
+            identity.chain((self.identity.marks.0 > 0).then(Vec::new)).map(|rows| SnapshotSection::Identity(rows, self.identity.marks));
         framed(
             format
                 .into_iter()
                 .chain(self.tables())
                 .chain(trees)
                 .chain(federation)
+                .chain(identity)
                 .chain(histories)
                 .chain(lineage)
                 .chain(begun)
@@ -184,6 +193,12 @@ impl State {
             SnapshotSection::TreeTombstones(trees) => {
                 let is_first = std::mem::replace(&mut self.kv.tree_tombstones, trees.clone()).is_empty();
                 in_order(is_first && trees.is_sorted_by_key(|tree| tree.index))
+            }
+            SnapshotSection::Identity(rows, marks) => {
+                let table = Arc::make_mut(&mut self.identity);
+                table.import(&rows);
+                table.marks = marks;
+                Ok(())
             }
             SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
             SnapshotSection::AclReplication(section) => in_order(Arc::make_mut(&mut self.acl).add_replication(section)),

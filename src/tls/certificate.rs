@@ -9,10 +9,6 @@ use x509_parser::public_key::PublicKey;
 /// The SHA-256 of a certificate.
 pub(super) type CertificateHash = [u8; 32];
 
-pub(super) fn hash_of(certificate: &[u8]) -> CertificateHash {
-    ring::digest::digest(&ring::digest::SHA256, certificate).as_ref().try_into().expect("SHA-256 has 32 bytes")
-}
-
 /// The side of a connection that presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TlsRole {

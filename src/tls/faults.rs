@@ -1,9 +1,10 @@
 //! Faults of certificates that parse. None prevents startup, which would also take down DNS and plaintext HTTP.
 
-use super::certificate::{self, CertificateHash, CertificateLimits, TlsRole, hash_of};
+use super::certificate::{self, CertificateHash, CertificateLimits, TlsRole};
 use super::files::TlsFileError;
 use super::handshake_error::{AUTHORITY, certificate_text};
 use super::verifier::Authorities;
+use crate::model::sha256;
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ pub(super) struct DatedFile {
 
 impl DatedFile {
     pub(super) fn new(path: &Path, is_own: bool, certificates: &[CertificateDer<'_>]) -> DatedFile {
-        let certificates = certificates.iter().filter_map(|one| Some((hash_of(one), CertificateLimits::of(one)?))).collect();
+        let certificates = certificates.iter().filter_map(|one| Some((sha256(one), CertificateLimits::of(one)?))).collect();
         DatedFile { path: path.to_owned(), is_own, certificates }
     }
 

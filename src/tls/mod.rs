@@ -8,12 +8,17 @@
 //! distinguish them.
 
 mod accept_any;
+mod builtin_ca;
 mod certificate;
 mod clock;
 mod ecdsa;
+mod enrollment;
 mod faults;
 mod files;
 mod handshake_error;
+mod issued;
+#[cfg(test)]
+mod issued_tests;
 mod keys;
 mod setup;
 mod stream;
@@ -22,8 +27,10 @@ mod tests;
 mod verifier;
 
 pub use accept_any::AcceptAny;
+pub use builtin_ca::{CertificateSubject, IssuedPeer, LeafCertificate, PublicPoint, generate_key, generate_root, secret_bytes};
 pub use clock::WallClock;
 pub use ecdsa::crypto_provider;
+pub use enrollment::EnrollmentTrust;
 pub use files::{ReadFiles, TlsFileError};
 pub use handshake_error::{AUTHORITY, error_text, handshake_text, is_of_tls};
 pub(crate) use keys::{ELLIPTIC, P256, P384, RSA, whole_pkcs8};
@@ -31,7 +38,7 @@ pub use setup::{CheckCredentials, ServerTrust, TlsSetup, https_client};
 pub use stream::{MaybeTls, PeekedStream};
 pub use verifier::{Authorities, CertificateNames};
 
-use crate::model::Timestamp;
+use crate::model::{NodeRole, Timestamp};
 use crate::runtime::Runtime;
 use arc_swap::ArcSwap;
 use rustls::client::verify_server_name;
@@ -42,13 +49,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector};
 
 /// An agent's reloadable TLS settings. A new setup applies to new connections.
 #[derive(Debug, Default)]
 pub struct AgentTls {
     setup: ArcSwap<TlsSetup>,
     generation: AtomicU64,
+    issued: issued::IssuedWatch,
 }
 
 /// Why an incoming connection is rejected.
@@ -69,17 +77,24 @@ pub enum PeerAdmission {
     ClientAgents,
     /// None, because it is plaintext and TLS is required.
     Nobody,
+    /// None: it may only ask for a certificate.
+    Enrollment,
+    /// None, because its certificate is revoked.
+    Revoked,
 }
 
 impl AgentTls {
     /// Starts with `setup` as generation 0.
     pub fn new(setup: TlsSetup) -> AgentTls {
-        AgentTls { setup: ArcSwap::from_pointee(setup), generation: AtomicU64::new(0) }
+        AgentTls { setup: ArcSwap::from_pointee(setup), ..AgentTls::default() }
     }
 
     /// Applies `setup` to new connections.
     pub fn replace(&self, setup: TlsSetup) {
-        self.setup.store(Arc::new(setup));
+        self.issued.0.send_if_modified(|issued| {
+            self.setup.store(Arc::new(setup.configured(issued.as_ref())));
+            false
+        });
         self.generation.fetch_add(1, Ordering::Release);
     }
 
@@ -133,7 +148,7 @@ impl AgentTls {
             None => ServerName::from(ip),
         };
         let secured = TlsConnector::from(config).connect(name, stream).await;
-        secured.map(|stream| MaybeTls::Tls(Box::new(stream.into()))).map_err(|error| handshake_text(&error))
+        self.check_server(MaybeTls::Tls(Box::new(secured.map_err(|error| handshake_text(&error))?.into())))
     }
 
     /// Accepts an RPC connection from another agent.
@@ -143,17 +158,32 @@ impl AgentTls {
     ) -> Result<(MaybeTls<PeekedStream<S>>, PeerAdmission), NotSecured> {
         let setup = self.setup.load_full();
         let mut stream = PeekedStream::new(stream);
-        if setup.rpc.is_none() {
+        if setup.rpc.is_none() && !setup.refuses_plain {
             return Ok((MaybeTls::Plain(stream), PeerAdmission::Everybody));
         }
         let in_tls = stream.begins_tls().await.map_err(|error| NotSecured::Handshake(handshake_text(&error)))?;
         match (in_tls, setup.rpc.clone()) {
             (true, Some(config)) => {
-                let stream = accept(stream, config).await?;
-                let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-                let is_server = !setup.refuses_plain || setup.is_server(certificate);
-                let admission = if is_server { PeerAdmission::Everybody } else { PeerAdmission::ClientAgents };
-                Ok((MaybeTls::Tls(Box::new(stream.into())), admission))
+                let handshake = match &setup.enrollment {
+                    None => TlsAcceptor::from(config).accept(stream),
+                    Some(enrollment) => {
+                        let start = LazyConfigAcceptor::new(Default::default(), stream).await;
+                        let start = start.map_err(|error| NotSecured::Handshake(handshake_text(&error)))?;
+                        if start.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == enrollment::ALPN)) {
+                            let stream = accept(start.into_stream(enrollment.clone())).await?;
+                            return Ok((MaybeTls::Tls(Box::new(stream.into())), PeerAdmission::Enrollment));
+                        }
+                        start.into_stream(config)
+                    }
+                };
+                let stream = MaybeTls::Tls(Box::new(accept(handshake).await?.into()));
+                let admission = match stream.issued_peer() {
+                    Some(peer) if self.check_peer(&peer).is_err() => PeerAdmission::Revoked,
+                    Some(peer) if peer.role == NodeRole::Client => PeerAdmission::ClientAgents,
+                    _ if !setup.refuses_plain || setup.is_server(stream.peer_certificate()) => PeerAdmission::Everybody,
+                    _ => PeerAdmission::ClientAgents,
+                };
+                Ok((stream, admission))
             }
             (true, None) => Err(NotSecured::NoCertificate),
             (false, _) if setup.refuses_plain => Ok((MaybeTls::Plain(stream), PeerAdmission::Nobody)),
@@ -169,16 +199,15 @@ impl AgentTls {
         match (in_tls, setup.https.clone()) {
             (false, _) => Ok(MaybeTls::Plain(stream)),
             (true, None) => Err(NotSecured::NoCertificate),
-            (true, Some(config)) => Ok(MaybeTls::Tls(Box::new(accept(stream, config).await?.into()))),
+            (true, Some(config)) => Ok(MaybeTls::Tls(Box::new(accept(TlsAcceptor::from(config).accept(stream)).await?.into()))),
         }
     }
 }
 
 async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: PeekedStream<S>,
-    config: Arc<rustls::ServerConfig>,
+    handshake: tokio_rustls::Accept<PeekedStream<S>>,
 ) -> Result<tokio_rustls::server::TlsStream<PeekedStream<S>>, NotSecured> {
-    match TlsAcceptor::from(config).accept(stream).into_fallible().await {
+    match handshake.into_fallible().await {
         Ok(stream) => Ok(stream),
         Err((error, stream)) => {
             hang_up(stream).await;

@@ -4,9 +4,11 @@ use super::accept_any::AcceptAny;
 use super::certificate::TlsRole;
 use super::clock::WallClock;
 use super::ecdsa::crypto_provider;
+use super::enrollment::{ALPN, ProofOfPossession};
 use super::faults::{DatedFile, OwnRefusal, own_refusal};
 use super::files::{self, ReadFiles, TlsFileError};
 use super::handshake_error::certificate_text;
+use super::issued::IssuedTls;
 use super::verifier::{Authorities, CertificateNames};
 use crate::config::{CipherSuites, TlsFiles, TlsSettings, TlsVersion};
 use crate::model::Timestamp;
@@ -15,8 +17,10 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::time_provider::TimeProvider;
 use rustls::{CipherSuite, ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +30,10 @@ use std::sync::Arc;
 pub struct TlsSetup {
     /// For incoming RPC connections.
     pub(super) rpc: Option<Arc<ServerConfig>>,
+    /// What the rustls configurations are built from.
+    pub(super) sources: Option<Arc<TlsSources>>,
+    /// For agents that ask for a certificate.
+    pub(super) enrollment: Option<Arc<ServerConfig>>,
     /// For clients of the HTTPS port.
     pub(super) https: Option<Arc<ServerConfig>>,
     /// For outgoing RPC connections, if they use TLS.
@@ -55,13 +63,23 @@ pub struct CheckCredentials {
     pub identity: Option<Arc<CertifiedKey>>,
 }
 
+#[derive(Debug)]
+pub(super) struct TlsSources {
+    pub rpc: LoadedFiles,
+    https: LoadedFiles,
+    verify_outgoing: bool,
+    accepts_enrollment: bool,
+}
+
 /// The loaded and validated certificates of one listener.
-struct LoadedFiles {
+#[derive(Debug, Clone)]
+pub(super) struct LoadedFiles {
     trusted: Vec<CertificateDer<'static>>,
     dated: Vec<DatedFile>,
     authorities: Option<Authorities>,
     identity: Option<Arc<CertifiedKey>>,
-    provider: Arc<CryptoProvider>,
+    pub provider: Arc<CryptoProvider>,
+    clock: Arc<dyn TimeProvider>,
     versions: &'static [&'static SupportedProtocolVersion],
     verify_incoming: bool,
 }
@@ -86,25 +104,41 @@ impl TlsSetup {
         warnings.extend(own_refusal.iter().map(|refusal| refusal.error.path_and_cause()));
         let dated = [&rpc.dated[..], &https.dated].concat();
         let ends = dated.iter().filter(|file| file.is_own).flat_map(|file| &file.certificates).map(|(_, own)| own.not_after.timestamp());
-        let credentials = CheckCredentials { authorities: rpc.authorities.clone(), identity: rpc.identity.clone() };
-        Ok(TlsSetup {
+        let TlsSettings { verify_outgoing, accepts_enrollment, .. } = *settings;
+        let setup = TlsSetup {
             expires: ends.min().map(|end| Timestamp::from_unix_nanos(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000_000))),
             dated,
             // A certificate used only for HTTPS need not be valid between agents.
             own_refusal: own_refusal.filter(|_| settings.verify_outgoing || settings.rpc.verify_incoming),
-            credentials,
             is_for_checks: settings.for_checks,
-            rpc: rpc.server::<R>(TlsResumption::EachNew, &[]),
-            https: https.server::<R>(TlsResumption::Resumed, &[b"http/1.1"]),
-            calls: if settings.verify_outgoing {
-                rpc.client::<R>(if name.is_some() { CertificateNames::Called } else { CertificateNames::Any })
-            } else {
-                None
-            },
             refuses_plain: rpc.verify_incoming,
+            sources: Some(Arc::new(TlsSources { rpc, https, verify_outgoing, accepts_enrollment })),
             server_name: name,
             warnings,
-        })
+            ..TlsSetup::default()
+        };
+        Ok(setup.configured(None))
+    }
+
+    /// Builds the rustls configurations from the files and from what the built-in CA has issued.
+    pub(super) fn configured(self, issued: Option<&IssuedTls>) -> TlsSetup {
+        let Some(sources) = self.sources.clone() else { return self };
+        let (mut rpc, https) = (sources.rpc.with_issued(issued), sources.https.with_issued(issued));
+        // As in Consul, `cert_file` beside an issued certificate is for HTTPS only.
+        rpc.identity = issued.and_then(|issued| issued.identity.clone()).or(rpc.identity);
+        let any_key = Arc::new(ProofOfPossession(rpc.provider.signature_verification_algorithms));
+        TlsSetup {
+            rpc: rpc.server(TlsResumption::EachNew, &[]),
+            enrollment: rpc.server_of(Some(any_key), TlsResumption::EachNew, &[ALPN]).filter(|_| sources.accepts_enrollment),
+            https: https.server(TlsResumption::Resumed, &[b"http/1.1"]),
+            calls: rpc.client(self.required_names()).filter(|_| sources.verify_outgoing),
+            credentials: CheckCredentials { authorities: rpc.authorities, identity: rpc.identity },
+            ..self
+        }
+    }
+
+    pub(super) fn required_names(&self) -> CertificateNames {
+        if self.server_name.is_some() { CertificateNames::Called } else { CertificateNames::Any }
     }
 
     /// The files whose certificates are expired or not yet valid, each with the reason.
@@ -190,7 +224,16 @@ impl LoadedFiles {
             TlsVersion::Tls12 => BOTH,
             TlsVersion::Tls13 => NEWEST,
         };
-        Ok(LoadedFiles { trusted, dated, authorities, identity, provider, versions, verify_incoming: files.verify_incoming })
+        Ok(LoadedFiles {
+            clock: Arc::new(WallClock::<R>::new()),
+            trusted,
+            dated,
+            authorities,
+            identity,
+            provider,
+            versions,
+            verify_incoming: files.verify_incoming,
+        })
     }
 
     /// Validity periods are checked by [`TlsSetup::outside_dates`].
@@ -207,12 +250,34 @@ impl LoadedFiles {
         self.dated.iter().all(|file| file.fault(now).is_none()).then_some(OwnRefusal { is_certain, ..refusal })
     }
 
-    fn server<R: Runtime>(&self, sessions: TlsResumption, inside: &[&[u8]]) -> Option<Arc<ServerConfig>> {
+    /// Also trusts the built-in CA, and presents its certificate unless there is one in a file.
+    fn with_issued(&self, issued: Option<&IssuedTls>) -> LoadedFiles {
+        let mut files = self.clone();
+        if let Some(issued) = issued {
+            files.trusted.extend(issued.trust.trusted().map(|root| root.certificate.clone().into()));
+            files.authorities = Authorities::new(files.trusted.clone(), files.provider.clone());
+            files.identity = files.identity.or_else(|| issued.identity.clone());
+        }
+        files
+    }
+
+    /// `None` without a certificate, and while there is no CA for `verify_incoming`.
+    fn server(&self, sessions: TlsResumption, inside: &[&[u8]]) -> Option<Arc<ServerConfig>> {
+        let verifier = if self.verify_incoming { Some(self.authorities.as_ref()?.for_clients()) } else { None };
+        self.server_of(verifier, sessions, inside)
+    }
+
+    fn server_of(
+        &self,
+        verifier: Option<Arc<dyn ClientCertVerifier>>,
+        sessions: TlsResumption,
+        inside: &[&[u8]],
+    ) -> Option<Arc<ServerConfig>> {
         let identity = self.identity.clone()?;
-        let builder = ServerConfig::builder_with_details(self.provider.clone(), Arc::new(WallClock::<R>::new()));
+        let builder = ServerConfig::builder_with_details(self.provider.clone(), self.clock.clone());
         let builder = builder.with_protocol_versions(self.versions).expect("there are suites for each version");
-        let builder = match self.authorities.as_ref().filter(|_| self.verify_incoming) {
-            Some(trusted) => builder.with_client_cert_verifier(trusted.for_clients()),
+        let builder = match verifier {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
@@ -224,13 +289,13 @@ impl LoadedFiles {
         Some(Arc::new(config))
     }
 
-    fn client<R: Runtime>(&self, names: CertificateNames) -> Option<Arc<ClientConfig>> {
+    fn client(&self, names: CertificateNames) -> Option<Arc<ClientConfig>> {
         let trusted = self.authorities.as_ref()?;
-        Some(Arc::new(self.client_of::<R>(trusted.for_servers(names))))
+        Some(Arc::new(self.client_of(trusted.for_servers(names))))
     }
 
-    fn client_of<R: Runtime>(&self, verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
-        let builder = ClientConfig::builder_with_details(self.provider.clone(), Arc::new(WallClock::<R>::new()));
+    pub(super) fn client_of(&self, verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
+        let builder = ClientConfig::builder_with_details(self.provider.clone(), self.clock.clone());
         let builder = builder.with_protocol_versions(self.versions).expect("there are suites for each version").dangerous();
         let builder = builder.with_custom_certificate_verifier(verifier);
         let mut config = match self.identity.clone() {
@@ -267,5 +332,5 @@ pub async fn https_client<R: Runtime>(files: &TlsFiles, trust: ServerTrust, read
             Authorities::new(machines, loaded.provider.clone()).ok_or_else(none)?.for_servers(CertificateNames::Called)
         }
     };
-    Ok(Arc::new(loaded.client_of::<R>(verifier)))
+    Ok(Arc::new(loaded.client_of(verifier)))
 }

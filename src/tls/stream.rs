@@ -1,5 +1,7 @@
 //! Streams that may use TLS, and whose first bytes may have been peeked.
 
+use super::IssuedPeer;
+use rustls::pki_types::CertificateDer;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,6 +15,19 @@ pub enum MaybeTls<S> {
     Plain(S),
     /// After a completed TLS handshake.
     Tls(Box<TlsStream<S>>),
+}
+
+impl<S> MaybeTls<S> {
+    /// The peer's certificate, if it has presented one.
+    pub fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
+        let MaybeTls::Tls(stream) = self else { return None };
+        stream.get_ref().1.peer_certificates()?.first()
+    }
+
+    /// The peer, if its certificate is from the built-in CA.
+    pub fn issued_peer(&self) -> Option<IssuedPeer> {
+        IssuedPeer::of(self.peer_certificate()?)
+    }
 }
 
 /// How many bytes identify a client's protocol.

@@ -4,7 +4,8 @@
 //! whoever signed it: many clusters use a single one as `ca_file` and `cert_file` of all agents. But only a CA
 //! certificate can issue others.
 
-use super::certificate::{CertificateHash, CertificateLimits, TlsRole, hash_of};
+use super::certificate::{CertificateHash, CertificateLimits, TlsRole};
+use crate::model::sha256;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -54,7 +55,7 @@ impl Authorities {
                 store.anchors.push(anchor.to_owned());
                 store.anchor_limits.push(limits.clone());
             }
-            store.all.insert(hash_of(certificate), limits);
+            store.all.insert(sha256(certificate), limits);
         }
         (!store.all.is_empty()).then(|| Authorities(Arc::new(store)))
     }
@@ -68,7 +69,7 @@ impl Authorities {
         now: UnixTime,
     ) -> Result<(), CertificateError> {
         let (store, leaf) = (&*self.0, EndEntityCert::try_from(certificate).map_err(certificate_error)?);
-        if let Some(limits) = store.all.get(&hash_of(certificate)) {
+        if let Some(limits) = store.all.get(&sha256(certificate)) {
             return limits.check_dates(now).map_err(certificate_error).and_then(|()| limits.check_role(role));
         }
         let refused = Cell::new(None);

@@ -109,7 +109,7 @@ fn empty_and_omitted_maps_read_back_as_registered() {
 fn session_checks_follow_their_sessions_along_a_chain() {
     let site = Site::new("later-session-check");
     let agent = server(&site);
-    eventually("the format level is active", LONG, || agent.said().contains("data format raised"), || agent.said());
+    eventually("the format level is active", LONG, || agent.said().contains("data format level raised"), || agent.said());
     let check = |name: &str| json!({"Name": name, "Type": "session", "Status": "critical", "Definition": {"SessionName": name}});
     agent.change("/v1/catalog/register", &json!({"Node": "ext", "Address": "192.0.2.1", "Checks": [check("a"), check("b")]}).to_string());
     let create = |name: &str| {

@@ -97,6 +97,7 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
         Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
         Command::Restore(_)
         | Command::Query(_)
+        | Command::Identity(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
         | Command::Acl(_)
@@ -116,6 +117,7 @@ fn is_checked(command: &Command) -> bool {
         | Command::Expire(_)
         | Command::Fenced { .. }
         | Command::Query(_)
+        | Command::Identity(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
         | Command::Acl(_)

@@ -157,6 +157,7 @@ impl Applied {
             Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
             Command::Restore(_)
             | Command::Query(_)
+            | Command::Identity(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
             | Command::Acl(_)

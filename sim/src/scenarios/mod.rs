@@ -20,6 +20,7 @@ pub mod outage;
 pub mod promise;
 pub mod proxy;
 pub mod rotation;
+pub mod secure;
 pub mod servers;
 pub mod services;
 pub mod suspended;
@@ -127,6 +128,8 @@ pub const ALL: &[Scenario] = &[
         .about("data directories move to other addresses or are copied, and an agent joins the wrong datacenter"),
     with_script("new-keys", |_| Box::pin(rotation::new_keys()))
         .about("gossip keys are rotated while agents crash and are partitioned: the pool must not split"),
+    with_script("secure", |_| Box::pin(secure::secure()))
+        .about("a -secure cluster forms, rotates its CA and revokes a node, under crashes, power loss and partitions"),
     with_script("outage", |_| Box::pin(outage::outage()))
         .about("servers are down for a minute: an agent's own checks still apply, and a watch fires as soon as they are back"),
     with_script("federation", |_| Box::pin(federation(None)))

@@ -1,5 +1,6 @@
 //! Startup checks that need no running agent.
 
+use crate::agent::assembly::identity::IntroVerifier;
 use crate::agent::assembly::start::wan_name;
 use crate::agent::dns;
 use crate::agent::http::HttpSettings;
@@ -23,5 +24,6 @@ pub fn check_start<R: Runtime>(config: &Config) -> Result<(), StartError> {
     resumed.map_err(|why| DefinitionRefused::of(config, why))?;
     dns::SharedDns::new::<R>(config)?;
     wan_name(config)?;
+    IntroVerifier::of(config).map_err(StartError::Identity)?;
     Ok(())
 }

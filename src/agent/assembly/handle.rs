@@ -1,10 +1,12 @@
 //! The running agent: its parts and its shutdown.
 
 use crate::agent::assembly::certificates::CertificatesDigest;
+use crate::agent::assembly::identity::AgentIdentity;
 use crate::agent::assembly::member_tags::MemberTagState;
 use crate::agent::assembly::wan_pool::WanMemory;
 use crate::agent::cluster::archives::SnapshotArchives;
 use crate::agent::cluster::bootstrap::Bootstrap;
+use crate::agent::cluster::identity_admin::ROOT_TAG;
 use crate::agent::cluster::requests::Router;
 use crate::agent::dns;
 use crate::agent::gossip::GossipPool;
@@ -90,6 +92,8 @@ pub(crate) struct AgentInner<R: Runtime> {
     /// Held while the tags change, so that gossip gets the changes in order.
     pub member_tags: tokio::sync::Mutex<MemberTagState>,
     pub tls: Arc<AgentTls>,
+    /// `None` unless the agent gets or issues certificates of the built-in CA.
+    pub identity: Option<Arc<AgentIdentity<R>>>,
     /// Whether the task that warns of certificate expiry is running.
     pub watches_expiry: AtomicBool,
     /// Set once `retry_join` has given up: the number of attempts, and the suffix of the configuration key.
@@ -167,6 +171,9 @@ impl<R: Runtime> Agent<R> {
 
     /// The error that made the agent stop by itself, if any.
     pub fn failure(&self) -> Result<(), StartError> {
+        if let Some(why) = self.0.identity.as_ref().and_then(|identity| identity.revoked.get()) {
+            return Err(StartError::Identity(why.clone()));
+        }
         match self.0.gave_up.get() {
             Some(&(attempts, suffix)) => Err(StartError::GaveUp { attempts, suffix }),
             None => Ok(()),
@@ -226,6 +233,9 @@ impl<R: Runtime> Agent<R> {
         tag("vsn_max", "3".to_owned());
         tag("segment", String::new());
         tag("acls", u8::from(config.acl.enabled).to_string());
+        if let Some(root) = &config.identity.root_in_use {
+            tag(ROOT_TAG, root.clone());
+        }
         if config.advertise_addr_wan != config.advertise_addr {
             tag(WAN_ADDR_TAG, config.advertise_addr_wan.to_string());
         }
@@ -234,7 +244,7 @@ impl<R: Runtime> Agent<R> {
                 tag("raft_vsn", "3".to_owned());
                 tag("ft_fs", "1".to_owned());
                 tag("ft_si", "1".to_owned());
-                if config.tls.rpc.identity.is_some() {
+                if config.tls.rpc.identity.is_some() || config.tls.rpc.verify_incoming {
                     tag("use_tls", "1".to_owned());
                 }
                 tag("wan_join_port", config.listen.serf_wan.map_or_else(|| "-1".to_owned(), |wan| wan.port().to_string()));

@@ -1,6 +1,7 @@
 //! Changes this agent's member tags at run time.
 
 use crate::agent::assembly::handle::Agent;
+use crate::agent::cluster::identity_admin::ROOT_TAG;
 use crate::config::{AclSettings, Config};
 use crate::model::{MemberTags, TagEdit};
 use crate::runtime::Runtime;
@@ -43,9 +44,23 @@ impl<R: Runtime> Agent<R> {
         self.announce_tags(&state.current).await;
     }
 
+    /// Tells the leader of a CA rotation which root this agent uses.
+    pub(crate) async fn announce_root(&self) {
+        let state = self.0.member_tags.lock().await;
+        if self.lan().local().tag(ROOT_TAG) != self.root_in_use().as_deref() {
+            self.announce_tags(&state.current).await;
+        }
+    }
+
+    fn root_in_use(&self) -> Option<String> {
+        self.0.identity.as_ref()?.root_in_use()
+    }
+
     async fn announce_tags(&self, member_tags: &MemberTags) {
         let acl = AclSettings::clone(&self.router().access().settings());
-        let tags = Agent::<R>::tags(&Config { acl, member_tags: member_tags.clone(), ..self.config().clone() }, self.node_id());
+        let mut config = Config { acl, member_tags: member_tags.clone(), ..self.config().clone() };
+        config.identity.root_in_use = self.root_in_use();
+        let tags = Agent::<R>::tags(&config, self.node_id());
         self.lan().set_tags(tags.clone()).await;
         if let Some(wan) = self.wan() {
             wan.set_tags(self.wan_tags(&tags)).await;

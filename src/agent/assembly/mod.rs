@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub(crate) mod check_start;
 mod discover;
 pub(crate) mod handle;
+pub(crate) mod identity;
 mod listeners;
 pub(crate) mod member_tags;
 pub(crate) mod membership;

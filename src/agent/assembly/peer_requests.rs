@@ -8,7 +8,9 @@ use crate::model::Requester;
 use crate::raft::method;
 use crate::rpc::{Caller, Handler, Method, PeerRole, ServerStatus};
 use crate::runtime::{Runtime, watch};
+use crate::tls::PublicPoint;
 use bytes::Bytes;
+use std::net::SocketAddr;
 
 /// The error for a client agent that sends a Raft RPC.
 const SERVERS_ONLY: &str = "only servers take part in Raft";
@@ -51,6 +53,10 @@ impl<R: Runtime> Handler for Agent<R> {
             },
             Method(number) => Err(format!("method {number} is unknown to this release")),
         }
+    }
+
+    async fn enroll(&self, peer: SocketAddr, key: PublicPoint, body: Bytes) -> Result<Bytes, String> {
+        self.answer_enrollment(peer, key, body).await
     }
 
     fn status(&self) -> watch::Receiver<ServerStatus> {

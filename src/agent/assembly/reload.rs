@@ -79,7 +79,7 @@ impl<R: Runtime> Agent<R> {
         let _told = ReloadNotice::begin(&*self.0.hooks.notify);
         let reread = self.0.hooks.reread.clone();
         let read = R::spawn_blocking(move || reread()).await.unwrap_or_else(|error| Err(error.to_string()));
-        let config = Arc::new(read.map_err(ReloadError::Unreadable)?);
+        let config = Arc::new(read.and_then(|config| self.with_credentials(config)).map_err(ReloadError::Unreadable)?);
         if config.server && config.federation.primary != self.config().federation.primary {
             return Err(ReloadError::Unreadable(crate::agent::cluster::federation::primary_changed(
                 &quote(self.config().primary_datacenter().as_str()),
@@ -89,7 +89,8 @@ impl<R: Runtime> Agent<R> {
         check_filters(&config).map_err(ReloadError::Unreadable)?;
         check_scripts(&config, self.config().check_tuning.scripts)?;
         let http = LiveHttpSettings::of(self.config(), &config)?;
-        let (mut tls, certificates) = load_certificates::<R>(&config, &self.0.hooks).await?;
+        let (tls, certificates) = load_certificates::<R>(&config, &self.0.hooks).await?;
+        let mut tls = self.0.tls.with_issued(tls);
         self.0.tls.check_replacement::<R>(&tls)?;
         if *certificates_in_use != certificates || config.tls != self.0.reloaded.load().tls {
             Box::pin(self.try_certificates(&tls)).await.map_err(ReloadError::CutOff)?;
@@ -130,6 +131,15 @@ impl<R: Runtime> Agent<R> {
         changes.live.sort_unstable();
         self.change_log_level(configured_level(&config), || log_reload(&config, &changes));
         Ok(changes)
+    }
+
+    /// These modes imply settings that a reload would apply, so dropping one could open the agent.
+    fn with_credentials(&self, mut config: Config) -> Result<Config, String> {
+        if config.identity.mode != self.config().identity.mode {
+            return Err("secure, auto_encrypt.tls and auto_config.enabled change only with a restart".to_owned());
+        }
+        self.0.identity.iter().for_each(|identity| identity.configure(&mut config));
+        Ok(config)
     }
 
     pub(crate) fn current_log_level(&self) -> Level {

@@ -2,6 +2,7 @@
 
 use crate::agent::assembly::certificates::{CertificatesDigest, load_certificates};
 use crate::agent::assembly::handle::{Agent, AgentInner, ShutdownMode};
+use crate::agent::assembly::identity::AgentIdentity;
 use crate::agent::assembly::listeners::Listeners;
 use crate::agent::assembly::member_tags::MemberTagState;
 use crate::agent::assembly::reload::log_warnings;
@@ -56,8 +57,11 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// Queue length for events and queries of the WAN pool.
 const WAN_EVENTS: usize = 16;
 
+pub(super) const LAN_KEYRING: &str = "serf/local.keyring";
+pub(super) const WAN_KEYRING: &str = "serf/remote.keyring";
+
 /// Starts an agent and returns once it serves requests.
-pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
+pub async fn start<R: Runtime>(mut config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
     let path = config.data_dir.clone().ok_or(StartError::NoDataDir)?;
     let settings = HttpSettings::from_config(&config)?;
     let DataDir { disk, node_id } = data_dir::open::<R>(path.clone(), &config).await?;
@@ -65,8 +69,20 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     crate::agent::cluster::federation::check_primary(&config, &disk).await?;
     check_filters(&config).map_err(StartError::Watch)?;
     check_scripts(&config, config.check_tuning.scripts)?;
+    let identity = Box::pin(AgentIdentity::open(&mut config, &disk, &hooks)).await.map_err(StartError::Identity)?;
+    assemble(config, hooks, settings, (path, DataDir { disk, node_id }), identity).await
+}
+
+async fn assemble<R: Runtime>(
+    config: Config,
+    hooks: AgentHooks,
+    settings: HttpSettings,
+    (path, DataDir { disk, node_id }): (PathBuf, DataDir<R::Disk>),
+    identity: Option<AgentIdentity<R>>,
+) -> Result<Agent<R>, StartError> {
     let temp_files = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
     let (tls, certificates, local) = open_local::<R>(&config, node_id, &disk, &hooks).await?;
+    identity.iter().try_for_each(|identity| identity.install(&tls)).map_err(StartError::Identity)?;
     let listeners = Listeners::<R>::open(&config).await?;
     let dns = Arc::new(dns::SharedDns::new::<R>(&config)?);
     let hello = hello_of(&config);
@@ -116,13 +132,12 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         status: crate::runtime::watch::channel(rpc::ServerStatus::CutOff).0,
         rpc_server: Mutex::default(),
         tls,
+        identity: identity.map(Arc::new),
         watches_expiry: AtomicBool::new(false),
         gave_up: OnceLock::new(),
         servers: Mutex::default(),
         tasks: Mutex::default(),
     }));
-    agent.watch_expiry();
-    agent.start_access_control();
     agent.open_to_clients(settings, listeners, hello);
     agent.enter_pools(leader, &disk, heard_in_wan).await
 }
@@ -144,6 +159,9 @@ impl<R: Runtime> Agent<R> {
 
     /// Starts the RPC server, which runs until the agent stops, and HTTP and DNS, which run until it drains.
     fn open_to_clients(&self, settings: HttpSettings, listeners: Listeners<R>, hello: rpc::Hello) {
+        self.watch_expiry();
+        self.start_access_control();
+        self.start_identity();
         if let Some(listener) = listeners.rpc {
             let served = self.0.rpc_served.clone();
             let serving = rpc::serve::<R, _>(listener, hello, self.clone(), (self.0.rpc_limits.clone(), self.0.tls.clone()), served);
@@ -340,7 +358,7 @@ async fn start_gossip<R: Runtime>(
         encryption: encryption.into(),
     };
     let bind = config.listen.serf_lan;
-    let keys = keyring::<R>(config, disk, "serf/local.keyring").await?;
+    let keys = keyring::<R>(config, disk, LAN_KEYRING).await?;
     let mut lan = setup(config.node_name.clone(), tags.clone(), bind, "serf/local.snapshot", keys);
     lan.public = Some(public);
     if_planted!("free-names" => lan.tuning.dead_node_reclaim = Duration::ZERO);
@@ -364,7 +382,7 @@ async fn start_wan<R: Runtime>(
     setup: impl FnOnce(NodeName, SocketAddr, PoolEncryption<R>) -> gossip::PoolSetup<R>,
 ) -> Result<Option<gossip::GossipPool<R>>, StartError> {
     let Some(bind) = config.listen.serf_wan.filter(|_| config.server) else { return Ok(None) };
-    let keys = keyring::<R>(config, disk, "serf/remote.keyring").await?;
+    let keys = keyring::<R>(config, disk, WAN_KEYRING).await?;
 
     let mut wan = setup(wan_name(config)?, bind, keys);
     wan.advertise = SocketAddr::new(config.advertise_addr_wan, bind.port());

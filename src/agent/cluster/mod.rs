@@ -7,6 +7,7 @@ pub(crate) mod cloud_client;
 pub(crate) mod coordinates;
 pub(crate) mod federation;
 pub(crate) mod formats;
+pub(crate) mod identity_admin;
 pub(crate) mod leader;
 pub(crate) mod raft_admin;
 pub(crate) mod requests;

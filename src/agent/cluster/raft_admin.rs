@@ -68,6 +68,7 @@ impl<R: Runtime> Router<R> {
             Operation::Replication => {
                 AttemptEnd::Done(Ok(AgentResponse::Federation(FederationResponse::Replication(self.federation().replication_status(raft)))))
             }
+            Operation::Identity(operation) => Box::pin(self.manage_identity(raft, operation)).await,
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(self.leader().servers_health::<R>()))),
             Operation::State => match self.leader().autopilot_state::<R>() {
                 Some(state) => AttemptEnd::Done(Ok(AgentResponse::State(state))),
@@ -136,7 +137,7 @@ fn find<R: Runtime>(raft: &Raft<R>, peer: &PeerSelector) -> Option<NodeId> {
 }
 
 /// Removes a server unless that would lose the quorum. With one of three servers dead, no live one can be removed.
-async fn remove<R: Runtime>(raft: &Raft<R>, id: NodeId) -> AttemptEnd<AgentResponse> {
+pub(super) async fn remove<R: Runtime>(raft: &Raft<R>, id: NodeId) -> AttemptEnd<AgentResponse> {
     let spared = async {
         // A new leader has not heard from every voter yet.
         while !raft.can_lose(id) {
@@ -152,7 +153,7 @@ async fn remove<R: Runtime>(raft: &Raft<R>, id: NodeId) -> AttemptEnd<AgentRespo
     settle(raft.remove_server(id).await.map(drop))
 }
 
-async fn transfer<R: Runtime>(raft: &Raft<R>, target: Option<&str>) -> AttemptEnd<AgentResponse> {
+pub(super) async fn transfer<R: Runtime>(raft: &Raft<R>, target: Option<&str>) -> AttemptEnd<AgentResponse> {
     let target = match target.map(NodeId::parse) {
         None => None,
         Some(Ok(id)) => Some(id),

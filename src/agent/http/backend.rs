@@ -8,6 +8,7 @@ use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::DatacenterMap;
 use crate::api::event::GossipAnswers;
+use crate::api::identity::{IdentityOperation, IdentityOutcome};
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
 use crate::api::monitor::{Level, Monitor};
@@ -95,6 +96,17 @@ pub trait Backend: Clone + Send + Sync + 'static {
         to: Option<String>,
         dc: Option<String>,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
+
+    /// Executes an operation on the built-in CA. Default: there is none.
+    fn manage_identity(
+        &self,
+        requester: &Requester,
+        operation: IdentityOperation,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<IdentityOutcome, RequestError>> + Send {
+        drop((requester, operation, dc));
+        std::future::ready(Err(RequestError::Refused("there is no built-in CA".to_owned())))
+    }
 
     /// Autopilot's health report.
     fn autopilot_health(

@@ -220,7 +220,11 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         match Box::pin(timeout::<R, _>(time_limit, tls.accept_client(stream))).await {
             Ok(Ok(stream @ MaybeTls::Tls(_))) => {
                 admitted.activity.mark_tls();
-                self.converse(ClientStream::Tcp(stream), client, admitted).await
+                tokio::select! {
+                    biased;
+                    why = tls.revoked(stream.issued_peer()) => tracing::debug!(%client, why, "https: connection closed"),
+                    () = self.converse(ClientStream::Tcp(stream), client, admitted) => {}
+                }
             }
             Ok(Ok(stream @ MaybeTls::Plain(_))) => self.shared.turn_away.answer::<R>(ClientStream::Tcp(stream), RejectReason::PlainToHttps),
             Ok(Err(why)) => tracing::debug!(%client, %why, "https: TLS handshake failed"),

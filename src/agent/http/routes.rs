@@ -88,6 +88,7 @@ pub(super) enum Endpoint {
     Keyring,
     AutopilotState,
     Usage,
+    Identity(IdentityRoute),
     Snapshot,
     Queries,
     Query,
@@ -115,6 +116,16 @@ pub(super) enum AclRoute {
     BindingRules,
     Login,
     Logout,
+}
+
+/// The endpoints of the built-in CA.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum IdentityRoute {
+    Roots,
+    Rotate,
+    FinishRotation,
+    JoinTokens,
+    RevokeNode,
 }
 
 /// The endpoints below `/v1/catalog/`.
@@ -269,7 +280,7 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/agent/checks", Endpoint::AgentChecks, &[(Verb::Get, NODE_READ)]),
     route("/v1/agent/connect/authorize", Endpoint::Mesh, &[(Verb::Post, OPEN)]),
     route("/v1/agent/connect/ca/leaf/", Endpoint::Mesh, &[(Verb::Get, OPEN)]),
-    route("/v1/agent/connect/ca/roots", Endpoint::Mesh, &[(Verb::Get, OPEN)]),
+    route("/v1/agent/connect/ca/roots", Endpoint::Identity(IdentityRoute::Roots), &[(Verb::Get, OPEN)]),
     route("/v1/agent/force-leave/", Endpoint::AgentForceLeave, &[(Verb::Put, OPERATOR_WRITE)]),
     route("/v1/agent/health/service/id/", Endpoint::AgentHealthById, &[(Verb::Get, SERVICE_READ)]),
     route("/v1/agent/health/service/name/", Endpoint::AgentHealthByName, &[(Verb::Get, Guard::OnPath(Resource::Service.read()))]),
@@ -305,7 +316,7 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/config", Endpoint::ConfigEntries, &[(Verb::Put, OPERATOR_WRITE)]),
     route("/v1/config/", Endpoint::ConfigEntries, &[(Verb::Get, OPEN), (Verb::Delete, OPERATOR_WRITE)]),
     route("/v1/connect/ca/configuration", Endpoint::Mesh, &[(Verb::Get, OPERATOR_READ), (Verb::Put, OPERATOR_WRITE)]),
-    route("/v1/connect/ca/roots", Endpoint::Mesh, &[(Verb::Get, OPEN)]),
+    route("/v1/connect/ca/roots", Endpoint::Identity(IdentityRoute::Roots), &[(Verb::Get, OPEN)]),
     route("/v1/connect/intentions", Endpoint::Mesh, &[(Verb::Get, OPEN), (Verb::Post, OPEN)]),
     route("/v1/connect/intentions/", Endpoint::Mesh, &[(Verb::Get, OPEN), (Verb::Put, OPEN), (Verb::Delete, OPEN)]),
     route("/v1/coordinate/datacenters", Endpoint::Coordinate(CoordinateRoute::Datacenters), &[(Verb::Get, OPEN)]),
@@ -336,11 +347,17 @@ pub(super) static ROUTES: &[Route] = &[
     ),
     route("/v1/operator/autopilot/health", Endpoint::AutopilotHealth, &[(Verb::Get, OPERATOR_READ)]),
     route("/v1/operator/autopilot/state", Endpoint::AutopilotState, &[(Verb::Get, OPERATOR_READ)]),
+    route("/v1/operator/ca/finish-rotation", Endpoint::Identity(IdentityRoute::FinishRotation), &[(Verb::Put, OPERATOR_WRITE)]),
+    route("/v1/operator/ca/rotate", Endpoint::Identity(IdentityRoute::Rotate), &[(Verb::Put, OPERATOR_WRITE)]),
+    route("/v1/operator/join-token", Endpoint::Identity(IdentityRoute::JoinTokens), &[(Verb::Put, MANAGEMENT)]),
+    route("/v1/operator/join-token/", Endpoint::Identity(IdentityRoute::JoinTokens), &[(Verb::Delete, MANAGEMENT)]),
+    route("/v1/operator/join-tokens", Endpoint::Identity(IdentityRoute::JoinTokens), &[(Verb::Get, Guard::First(Resource::Acl.read()))]),
     route(
         "/v1/operator/keyring",
         Endpoint::Keyring,
         &[(Verb::Get, KEYRING_READ), (Verb::Put, KEYRING_WRITE), (Verb::Post, KEYRING_WRITE), (Verb::Delete, KEYRING_WRITE)],
     ),
+    route("/v1/operator/node/revoke/", Endpoint::Identity(IdentityRoute::RevokeNode), &[(Verb::Put, MANAGEMENT)]),
     route("/v1/operator/raft/configuration", Endpoint::RaftConfiguration, &[(Verb::Get, OPERATOR_READ)]),
     route("/v1/operator/raft/peer", Endpoint::RaftPeer, &[(Verb::Delete, OPERATOR_WRITE)]),
     route("/v1/operator/raft/transfer-leader", Endpoint::RaftTransferLeader, &[(Verb::Post, OPERATOR_WRITE)]),

@@ -68,6 +68,11 @@ impl Directory {
         self.members.store(members);
     }
 
+    /// All members of the pool, sorted by name.
+    pub fn members(&self) -> Arc<Vec<Member>> {
+        self.members.load_full()
+    }
+
     /// The node that has this name in the pool, alive or failed.
     fn holder(&self, name: &NodeName) -> Option<NodeId> {
         let members = self.members.load();

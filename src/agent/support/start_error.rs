@@ -128,6 +128,9 @@ pub enum StartError {
     /// A watch has an invalid filter.
     #[error("{0}")]
     Watch(String),
+    /// The agent cannot get or use its credentials, or its node was revoked.
+    #[error("{0}")]
+    Identity(String),
 }
 
 /// The agent rejected a definition from a configuration file.

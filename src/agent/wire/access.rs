@@ -2,6 +2,8 @@
 
 use crate::acl::{Permission, Resource};
 use crate::agent::wire::{AgentRequest, Operation};
+use crate::api::identity::IdentityOperation;
+use crate::state::Command;
 
 /// Who may send an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,12 +23,21 @@ impl AgentRequest {
         match self {
             AgentRequest::Peers | AgentRequest::WanCoordinates => CallAccess::Open,
             AgentRequest::Claim { .. } | AgentRequest::ClaimStands { .. } => CallAccess::Servers,
+            // Also without ACLs.
+            AgentRequest::Write { command: Command::Identity(_), .. } => CallAccess::Servers,
             AgentRequest::SaveSnapshot { .. } | AgentRequest::SnapshotPart { .. } => CallAccess::Needs(Resource::Acl.write(), ""),
             AgentRequest::Federation(request) => request.access(),
             AgentRequest::Operate { operation, .. } => match operation {
                 Operation::Replication => CallAccess::Open,
                 Operation::Health | Operation::State | Operation::Configuration => CallAccess::Needs(Resource::Operator.read(), ""),
                 Operation::RemoveServer(_) | Operation::TransferLeader(_) => CallAccess::Needs(Resource::Operator.write(), ""),
+                Operation::Identity(IdentityOperation::ListJoinTokens) => CallAccess::Needs(Resource::Acl.read(), ""),
+                Operation::Identity(IdentityOperation::StartRotation | IdentityOperation::FinishRotation) => {
+                    CallAccess::Needs(Resource::Operator.write(), "")
+                }
+                Operation::Identity(
+                    IdentityOperation::CreateJoinToken(..) | IdentityOperation::RevokeJoinToken(_) | IdentityOperation::RevokeNode { .. },
+                ) => CallAccess::Needs(Resource::Acl.write(), ""),
                 Operation::Locate(located) => CallAccess::Needs(Resource::Node.write(), located.node.as_str()),
             },
             // Only callers that may read the rows were given the ID.

@@ -2,6 +2,7 @@
 
 mod access;
 mod answer;
+pub(crate) mod enrollment;
 mod federation;
 
 pub(crate) use access::CallAccess;
@@ -11,6 +12,7 @@ pub use federation::FailoverResult;
 pub(crate) use federation::{FederationRequest, FederationResponse};
 
 use crate::acl::Denial;
+use crate::api::identity::{IdentityOperation, IdentityOutcome};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::MAX_VALUE_BYTES;
@@ -120,6 +122,7 @@ impl AgentRequest {
             AgentRequest::Write { command, .. } => command.needs(),
             AgentRequest::Read { query, .. } => query.needs(),
             AgentRequest::ReadOrOffer { query, .. } => query.needs().max(FormatLevel::SHARED_ANSWERS),
+            AgentRequest::Operate { operation: Operation::Identity(_), .. } => FormatLevel::IDENTITY,
             AgentRequest::OfferedRows(_) => FormatLevel::SHARED_ANSWERS,
             AgentRequest::Federation(_) | AgentRequest::Operate { operation: Operation::Replication, .. } => FormatLevel::FEDERATION,
             AgentRequest::Subscribe(ask) | AgentRequest::ChangeSubscription(ask) => {
@@ -163,6 +166,8 @@ pub(crate) enum Operation {
     Locate(Located),
     /// The status of ACL replication.
     Replication,
+    /// Manages the built-in CA.
+    Identity(IdentityOperation),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -191,6 +196,7 @@ pub(crate) enum AgentResponse {
     /// Made by [`encode_rows`].
     OfferedRows(#[serde(with = "octets")] Bytes),
     Federation(FederationResponse),
+    Identity(IdentityOutcome),
 }
 
 impl AgentResponse {

@@ -16,4 +16,5 @@ mod variables;
 mod volumes;
 
 pub(super) use image_defaults::with_second_dns_port;
+pub(super) use quote::for_eval;
 pub(super) use resolvers::of_host;

@@ -45,20 +45,24 @@ fn refused(why: impl std::fmt::Display) -> Report {
 fn line(words: &[String], bridge: impl FnOnce() -> Result<IpAddr, String>, env: &dyn CommandEnvironment) -> Result<String, String> {
     let (placement, arguments) = words.split_first().ok_or("Give ADVERTISE[::JOIN[::client]], then arguments for docker run")?;
     let placement = Placement::parse(placement)?;
+    let (of_agent, arguments) = agent_flags(arguments);
     let is_legacy = env.var("MUSTER_LEGACY").as_deref() == Some("1");
     let published = |ip: IpAddr, port: &str| match ip {
         IpAddr::V4(ip) => format!("{ip}:{port}"),
         IpAddr::V6(ip) => format!("[{ip}]:{port}"),
     };
     let bridge = bridge()?;
-    let ports = PORTS.iter().filter(|port| is_legacy || **port != LEGACY_PORT).map(|port| published(placement.advertise, port));
+    let ports = PORTS.iter().filter(|port| is_legacy || **port != LEGACY_PORT);
+    // A secure agent serves plain HTTP only inside its container.
+    let ports =
+        ports.map(|port| published(placement.advertise, if *port == "8500:8500" && !of_agent.is_empty() { "8501:8501" } else { port }));
     let ports = ports.chain(["53:53", "53:53/udp"].map(|port| published(bridge, port)));
     let mut rest: Vec<String> = ports.flat_map(|port| ["-p".to_owned(), port]).collect();
     // Docker refuses a restart policy beside `--rm`.
     if !arguments.iter().any(|word| matches!(word.split('=').next(), Some("--rm" | "--restart"))) {
         rest.push("--restart=unless-stopped".to_owned());
     }
-    rest.extend(arguments.iter().cloned());
+    rest.extend(arguments);
     rest.push(env.var("MUSTER_IMAGE").unwrap_or_else(|| "muster".to_owned()));
     // A client agent leaves when it stops. Without `-rejoin` it would then forget all members but JOIN.
     rest.push(if placement.is_client { "-rejoin" } else { "-server" }.to_owned());
@@ -67,11 +71,21 @@ fn line(words: &[String], bridge: impl FnOnce() -> Result<IpAddr, String>, env: 
         Some(join) => ["-retry-join".to_owned(), join],
         None => ["-bootstrap-expect".to_owned(), servers(env)?],
     });
+    rest.extend(of_agent);
     let quoted = rest.iter().map(|word| {
         quote::for_eval(word).ok_or_else(|| format!("{word:?} has a tab or the end of a line in it, which the shell would lose"))
     });
     // The name is left for the host's shell to expand. Not every shell sets `HOSTNAME`.
     Ok(format!("eval docker run --name consul -h ${{HOSTNAME:-$(uname -n)}} {}", quoted.collect::<Result<Vec<_>, _>>()?.join(" ")))
+}
+
+/// Separates `-secure` and `-join-token` from the arguments for `docker run`.
+fn agent_flags(words: &[String]) -> (Vec<String>, Vec<String>) {
+    let mut is_value = false;
+    words.iter().cloned().partition(|word| {
+        let name = word.strip_prefix('-').unwrap_or_default().trim_start_matches('-');
+        std::mem::replace(&mut is_value, name == "join-token") || matches!(name, "secure" | "join-token") || name.starts_with("join-token=")
+    })
 }
 
 fn servers(env: &dyn CommandEnvironment) -> Result<String, String> {

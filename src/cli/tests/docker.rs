@@ -25,6 +25,8 @@ fn a_line_starts_an_agent_where_it_was_placed() {
         let expected = format!("{} {own} muster -rejoin -advertise 10.0.1.3 -retry-join 10.0.1.1\n", published("10.0.1.3"));
         assert_eq!(line(&format!("10.0.1.3::10.0.1.1::client {own}")), expected);
     }
+    let secure = published("10.0.1.2").replace("8500:8500", "8501:8501") + " --rm muster -server -advertise 10.0.1.2 -retry-join 10.0.1.1";
+    assert_eq!(line("10.0.1.2::10.0.1.1 -secure -join-token abc --rm"), secure + " -secure -join-token abc\n");
 }
 
 #[test]

@@ -74,13 +74,6 @@ mod tests {
     }
 
     #[test]
-    fn no_flag_stands_for_a_key_that_refuses_the_start() {
-        let unsupported: Vec<&str> = all().filter(|key| key.about.starts_with("not supported")).map(|key| key.path).collect();
-        assert!(unsupported.contains(&"auto_encrypt.tls"));
-        assert!(super::Flag::all().iter().all(|flag| !unsupported.contains(&flag.key().path)));
-    }
-
-    #[test]
     fn every_key_with_an_effect_says_what_it_means() {
         for key in all().filter(|key| matches!(key.effect, KeyEffect::Used | KeyEffect::Live)) {
             assert!(!key.about.is_empty() && !key.about.contains('|'), "{}", key.path);

@@ -73,6 +73,7 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
         Rows::Absent
         | Rows::Autopilot(_)
         | Rows::Usage(_)
+        | Rows::Trust(_)
         | Rows::OutsideWindow(_)
         | Rows::Executed(Err(_))
         | Rows::Explained(_)

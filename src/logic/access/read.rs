@@ -58,9 +58,8 @@ impl RestrictedRead<'_> {
         let RestrictedRead { state, rights, .. } = *self;
         let sees_key = |key: &Key| rights.allows(Resource::Key.read(), &**key);
         Ok(match query {
-            Query::LastChange | Query::Acl(AclQuery::TokenOf(_) | AclQuery::GrantOf(..) | AclQuery::Auth(AuthQuery::TokenOf(..))) => {
-                query.answer(state)
-            }
+            Query::Acl(AclQuery::TokenOf(_) | AclQuery::GrantOf(..) | AclQuery::Auth(AuthQuery::TokenOf(..))) => query.answer(state),
+            Query::LastChange | Query::Trust => query.answer(state),
             Query::KvGet { key } | Query::KvAt { key, .. } | Query::KvHistory { key } => {
                 rights.require(Resource::Key.read(), &**key)?;
                 query.answer(state)

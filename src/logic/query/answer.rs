@@ -5,7 +5,7 @@ use super::visible::{AllRows, VisibleRows};
 use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
 use crate::acl::Grant;
 use crate::api::usage::CatalogUsage;
-use crate::model::{Index, Key};
+use crate::model::{Index, Key, TrustBundle};
 use crate::state::acl::{AclRow, AuthRow};
 use crate::state::autopilot::AutopilotRow;
 use crate::state::checks::{Check, StatusChange};
@@ -99,6 +99,8 @@ pub enum Rows {
     Usage(Box<CatalogUsage>),
     /// Auth methods, binding rules, or tokens with their auth method.
     Auth(Vec<AuthRow>),
+    /// The trust bundle, if there is a built-in CA.
+    Trust(Option<Arc<TrustBundle>>),
 }
 
 /// An instance with its node and, if requested, its checks, node checks first.
@@ -181,6 +183,9 @@ impl Query {
                 IndexMarks::at(state.nodes().index().max(state.services().index())),
                 Rows::Usage(Box::new(CatalogUsage::of(state))),
             ),
+            Query::Trust => {
+                Answer::new(IndexMarks::at(state.identity().trust_index()), Rows::Trust(state.identity().ca().map(|ca| ca.trust.clone())))
+            }
             Query::Session { id } => sessions(state, state.sessions().get(*id)),
             Query::Sessions => sessions(state, state.sessions().iter()),
             Query::SessionsOfNode { node } => sessions(state, state.sessions().of_node(node)),

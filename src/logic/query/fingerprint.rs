@@ -78,7 +78,14 @@ impl Fingerprint {
     pub(super) fn of(rows: &Rows) -> Option<Fingerprint> {
         let mut digest = DoubleHash::new();
         match rows {
-            Rows::Entry(_) | Rows::Entries(_) | Rows::Keys(_) | Rows::Autopilot(_) | Rows::Usage(_) | Rows::Absent | Rows::Txn(_) => {
+            Rows::Entry(_)
+            | Rows::Entries(_)
+            | Rows::Keys(_)
+            | Rows::Autopilot(_)
+            | Rows::Usage(_)
+            | Rows::Trust(_)
+            | Rows::Absent
+            | Rows::Txn(_) => {
                 return None;
             }
             Rows::Auth(rows) => rows.iter().for_each(|row| digest.auth_row(row)),

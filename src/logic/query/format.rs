@@ -24,6 +24,7 @@ impl Query {
             Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
             Query::HealthHistory { .. } => FormatLevel::ACL,
             Query::Usage => FormatLevel::LATER_CONSUL,
+            Query::Trust => FormatLevel::IDENTITY,
             Query::Txn { reads } => reads.iter().map(TxnRead::needs).max().unwrap_or(FormatLevel::FIRST),
             Query::KvGet { .. }
             | Query::KvList { .. }

@@ -237,6 +237,8 @@ pub enum Query {
     },
     /// The number of nodes, services and instances.
     Usage,
+    /// The roots and the revocation list of the built-in CA.
+    Trust,
 }
 
 /// The service views that a subscription supports. A separate type from [`Query`], so that queries cannot nest.
@@ -280,6 +282,7 @@ impl Query {
             Query::HealthNode { node, .. } => vec![Topic::NodeChecks(fold(node))],
             Query::WholeNode { node } => vec![Topic::Node(fold(node)), Topic::NodeChecks(fold(node))],
             Query::AtAddress { .. } | Query::Usage => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services)],
+            Query::Trust => vec![Topic::Table(Table::Trust)],
             Query::WholeCatalog => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services), Topic::Table(Table::Checks)],
             Query::AutopilotConfiguration => vec![Topic::Table(Table::Autopilot)],
             Query::Session { .. } | Query::Sessions | Query::SessionsOfNode { .. } => vec![Topic::Table(Table::Sessions)],

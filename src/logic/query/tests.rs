@@ -148,6 +148,7 @@ fn sleeps_through_equal_rows(query: &Query) -> bool {
         | Query::KvKeys { .. }
         | Query::AutopilotConfiguration
         | Query::Usage
+        | Query::Trust
         | Query::Session { .. }
         | Query::Sessions
         | Query::SessionsOfNode { .. }

@@ -86,7 +86,8 @@ impl ViewRows<'_> {
             | Rows::Executed(_)
             | Rows::Explained(_)
             | Rows::Autopilot(_)
-            | Rows::Usage(_) => None,
+            | Rows::Usage(_)
+            | Rows::Trust(_) => None,
         }
     }
 

@@ -59,7 +59,8 @@ impl Query {
             | Query::Txn { .. }
             | Query::Coordinates { .. }
             | Query::AutopilotConfiguration
-            | Query::Usage => None,
+            | Query::Usage
+            | Query::Trust => None,
         }
     }
 

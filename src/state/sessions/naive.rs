@@ -210,6 +210,7 @@ impl Naive {
             | Command::Restore(_)
             | Command::Query(_)
             | Command::Ordered { .. }
+            | Command::Identity(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
             | Command::Acl(_)

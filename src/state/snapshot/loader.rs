@@ -66,6 +66,7 @@ impl Loader {
                 | SnapshotSection::Format(_)
                 | SnapshotSection::CheckHistories(_)
                 | SnapshotSection::TreeTombstones(_)
+                | SnapshotSection::Identity(..)
                 | SnapshotSection::Cluster(_)
                 | SnapshotSection::AclReplication(_)
                     if self.origin == SnapshotOrigin::Archive =>

@@ -58,6 +58,7 @@ impl Tally {
                 SnapshotSection::Marks { .. }
                 | SnapshotSection::CoordinateMark(_)
                 | SnapshotSection::Lineage(_)
+                | SnapshotSection::Identity(..)
                 | SnapshotSection::Cluster(_)
                 | SnapshotSection::AclReplication(_)
                 | SnapshotSection::Format(_) => ("Index", 1),

@@ -1,6 +1,7 @@
 //! ACLs with real processes. The agents log at trace level, so that the search for secrets has something to read.
 
 mod agents;
+mod auto_encrypt;
 mod commands;
 mod health_history;
 mod hiding;
@@ -8,6 +9,7 @@ mod locks;
 pub(super) mod logins;
 mod member_events;
 mod routes;
+mod secure;
 mod turning_on;
 
 use super::{Agent, LONG, Site, eventually, text};

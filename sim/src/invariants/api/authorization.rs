@@ -39,6 +39,7 @@ pub(super) fn allows(may: &Permissions, model: &StateModel, command: &Command) -
         | Command::Expire(_)
         | Command::Locate(_)
         | Command::Ordered { .. }
+        | Command::Identity(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_) => false,
     }

@@ -74,6 +74,7 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
         | Command::Expire(_)
         | Command::Locate(_)
         | Command::Restore(_)
+        | Command::Identity(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_) => true,
         _ => false,

@@ -116,6 +116,9 @@ pub const ALL: &[Planted] = &[
     planted("taken-name", "replaced", &["J3-living-keep-their-names"], 100)
         .about("an agent that gossip rejected takes a member's name in the catalog"),
     planted("unsynced-keyring", "new-keys", &["G8-new-keys-part-nobody"], 100).about("the keyring's directory is not synced"),
+    planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),
+    planted("unsaved-enrollment", "secure", &["I2-single-use"], 100)
+        .about("the first server records the use of a join token only in memory"),
     planted("container-without-check", "containers", &["D1-what-runs"], 300)
         .about("a container's service that reappears without its check is not repaired"),
     planted("unnoticed-port", "containers", &["D1-what-runs"], 100)

@@ -29,6 +29,9 @@ const UNREACHED: &[&str] = &[
     "AclQuery::Token",
     "AclQuery::TokenOf",
     "AclQuery::Tokens",
+    // They need agents that were started with -secure, as in the scenario `secure`.
+    "Command::Identity",
+    "Query::Trust",
 ];
 
 fn short_name<T>() -> &'static str {

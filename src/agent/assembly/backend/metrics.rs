@@ -34,7 +34,8 @@ impl<R: Runtime> Agent<R> {
             Metric::gauge("runtime.num_threads", process.threads as f64),
             Metric { reading: Reading::Total(process.cpu.as_secs_f64()), ..Metric::total("runtime.cpu_seconds", 0) },
         ];
-        let left = self.0.tls.expires().map(|expires| expires.as_unix_nanos().saturating_sub(R::wall().as_unix_nanos()));
+        let expires = self.0.tls.expires().into_iter().chain(self.0.tls.issued_expires()).min();
+        let left = expires.map(|expires| expires.as_unix_nanos().saturating_sub(R::wall().as_unix_nanos()));
         metrics.extend(left.map(|nanos| Metric::gauge("agent.tls.cert.expiry", (nanos / 1_000_000_000) as f64)));
         let invalid = self.0.tls.outside_dates::<R>().len();
         metrics.extend((left.is_some() || invalid > 0).then(|| Metric::gauge("agent.tls.cert.invalid", invalid as f64)));

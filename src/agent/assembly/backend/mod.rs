@@ -18,6 +18,7 @@ use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::{DatacenterMap, datacenter_maps};
 use crate::api::event::GossipAnswers;
+use crate::api::identity::{IdentityOperation, IdentityOutcome};
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
 use crate::api::monitor::{Level, Monitor};
@@ -143,6 +144,18 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn transfer_leader(&self, requester: &Requester, to: Option<String>, dc: Option<String>) -> Result<(), RequestError> {
         Ok(self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::TransferLeader(to)).await.map(drop)?)
+    }
+
+    async fn manage_identity(
+        &self,
+        requester: &Requester,
+        operation: IdentityOperation,
+        dc: Option<String>,
+    ) -> Result<IdentityOutcome, RequestError> {
+        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Identity(operation)).await? {
+            AgentResponse::Identity(outcome) => Ok(outcome),
+            other => Err(unlike(&other)),
+        }
     }
 
     async fn autopilot_health(&self, requester: &Requester, dc: Option<String>) -> Result<ServersHealth, RequestError> {

@@ -15,6 +15,8 @@ mod server;
 pub(crate) use confirmation::{CONFIRMED_FOR, LEADER_TIMEOUT};
 pub(crate) use remote::ReplicatedTokens;
 
+pub(crate) use jwt::JwtValidator;
+
 use crate::acl::{Denial, Rights};
 use crate::agent::cluster::requests::Router;
 use crate::agent::wire::Refusal;

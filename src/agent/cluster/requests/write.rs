@@ -6,6 +6,7 @@ use crate::acl::Rights;
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
+use crate::config::IdentityMode;
 use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
 use crate::model::simulation::if_planted;
 use crate::model::{FormatLevel, Index, Requester};
@@ -126,6 +127,14 @@ impl<R: Runtime> Router<R> {
     fn admit(&self, command: &mut Command, rights: &Rights) -> Result<(), String> {
         match command {
             Command::Session(SessionCommand::Create { spec, .. }) => session::check_ttl(spec.ttl.as_ref(), self.config().sessions.ttl_min),
+            // Such as after the loss of every Raft log.
+            Command::Acl(AclCommand::Bootstrap { .. })
+                if self.config().identity.mode == IdentityMode::Secure
+                    && self.raft().is_some_and(|raft| !raft.view().state.acl().is_bootstrapped()) =>
+            {
+                Err("Permission denied: a secure cluster gives no management token to its first caller: set acl.tokens.initial_management"
+                    .to_owned())
+            }
             Command::Acl(command) => self.cluster_acl().prepare_acl_command(command, rights),
             _ => Ok(()),
         }

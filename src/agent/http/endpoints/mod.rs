@@ -9,6 +9,7 @@ mod coordinate;
 mod event;
 mod health;
 mod history;
+mod identity;
 mod keyring;
 mod kv;
 mod list_stream;
@@ -158,15 +159,14 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::Query => Box::pin(query::one::<R, B>(call, body)).await,
         Endpoint::Snapshot => snapshot::answer::<R, B>(call, body).await,
         Endpoint::Acl(one) => Box::pin(acl::answer::<R, B>(one, call, body)).await,
+        Endpoint::Identity(one) => Box::pin(identity::answer::<R, B>(one, call, body)).await,
         Endpoint::Mesh => absent::mesh(),
         Endpoint::ConfigEntries => absent::config_entries(call),
         Endpoint::RaftConfiguration => operator::raft_configuration(call).await,
         Endpoint::RaftPeer => operator::remove_peer(call).await,
         Endpoint::RaftTransferLeader => operator::transfer_leader(call).await,
-        Endpoint::AutopilotConfiguration => match call.verb {
-            Verb::Get => operator::autopilot_configuration(call).await,
-            Verb::Put | Verb::Post | Verb::Delete => operator::set_autopilot::<R, B>(call, body).await,
-        },
+        Endpoint::AutopilotConfiguration if call.verb == Verb::Get => operator::autopilot_configuration(call).await,
+        Endpoint::AutopilotConfiguration => operator::set_autopilot::<R, B>(call, body).await,
         Endpoint::Usage => operator::usage(call).await,
         Endpoint::AutopilotHealth => operator::autopilot_health(call).await,
         Endpoint::Keyring => keyring::keyring::<R, B>(call, call.verb, body).await,

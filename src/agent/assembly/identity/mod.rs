@@ -1,0 +1,85 @@
+//! An agent's part in the built-in CA: its credentials, how it gets and renews them, and how a server issues them.
+
+mod credentials;
+mod enroll;
+mod founding;
+mod issuer;
+mod startup;
+mod upkeep;
+
+pub use credentials::{CA_FILE, MANAGEMENT_TOKEN_FILE};
+pub(super) use issuer::IntroVerifier;
+
+use crate::api::identity::NewJoinToken;
+use crate::config::Config;
+use crate::model::simulation::if_planted;
+use crate::runtime::Runtime;
+use crate::tls::AgentTls;
+use arc_swap::ArcSwap;
+use credentials::AgentCredentials;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Mutex, Notify, Semaphore};
+
+/// The state of an agent that gets or issues certificates.
+pub(crate) struct AgentIdentity<R: Runtime> {
+    disk: R::Disk,
+    credentials: ArcSwap<AgentCredentials>,
+    /// Held while the credentials change.
+    changing: Mutex<()>,
+    /// Wakes the task that renews the certificate.
+    news: Notify,
+    /// Whether the servers may be refusing this agent. Enrolling again repairs that, or tells why.
+    is_cut_off: AtomicBool,
+    /// Limits concurrent signing, so that a mass restart leaves CPU time for Raft.
+    signing: Semaphore,
+    intro: Option<IntroVerifier>,
+    /// The join tokens that the first server has created at this start.
+    invitations: Vec<NewJoinToken>,
+    /// Set when the agent stops because its node was revoked.
+    pub revoked: OnceLock<String>,
+}
+
+impl<R: Runtime> AgentIdentity<R> {
+    /// Completes `config` with what the servers have sent.
+    pub fn configure(&self, config: &mut Config) {
+        self.credentials.load().configure(config);
+    }
+
+    pub fn root_in_use(&self) -> Option<String> {
+        self.credentials.load().root_in_use()
+    }
+
+    /// Makes `tls` use the current roots and certificate.
+    pub fn install(&self, tls: &AgentTls) -> Result<(), String> {
+        let credentials = self.credentials.load();
+        credentials.trust.clone().map_or(Ok(()), |trust| tls.set_issued(trust, credentials.certificate.as_ref(), &credentials.key))
+    }
+
+    /// Changes the credentials. The change takes effect only once it is durable.
+    async fn commit<T>(&self, change: impl FnOnce(&mut AgentCredentials) -> T) -> Result<T, String> {
+        let _changing = self.changing.lock().await;
+        let mut next = AgentCredentials::clone(&self.credentials.load());
+        let result = change(&mut next);
+        if_planted!("unsaved-enrollment" => if !self.invitations.is_empty() { self.credentials.store(Arc::new(next.clone())) });
+        if next != **self.credentials.load() {
+            next.save(&self.disk).await?;
+            self.credentials.store(Arc::new(next));
+        }
+        Ok(result)
+    }
+
+    /// Changes the credentials at once, and then tries to save them. A slow or full disk must delay neither a
+    /// revocation nor a renewal, and the servers can supply both again.
+    async fn update(&self, tls: &AgentTls, change: impl FnOnce(&mut AgentCredentials)) {
+        let _changing = self.changing.lock().await;
+        let mut next = AgentCredentials::clone(&self.credentials.load());
+        change(&mut next);
+        let next = Arc::new(next);
+        if next != self.credentials.swap(next.clone())
+            && let Err(why) = self.install(tls).and(next.save(&self.disk).await)
+        {
+            tracing::warn!(why, "cannot store the agent's certificate");
+        }
+    }
+}

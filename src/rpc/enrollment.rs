@@ -1,0 +1,76 @@
+//! One request and its reply on an enrollment connection. The peer is not authenticated yet, so it gets none of the
+//! buffers and concurrency of RPC.
+
+use super::frame::{Frame, FrameKind};
+use super::wire::FrameStream;
+use super::{Handler, transfer_time};
+use crate::model::PrivateScalar;
+use crate::runtime::{Runtime, os_text, timeout};
+use crate::tls::{AgentTls, EnrollmentTrust, MaybeTls, PublicPoint, handshake_text};
+use bytes::Bytes;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Leaves room for a large JWT.
+const MAX_REQUEST_BYTES: usize = 64 << 10;
+/// Leaves room for a full revocation list.
+const MAX_REPLY_BYTES: usize = 2 << 20;
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A server may wait for a leader and fetch a JWT's keys before it replies.
+fn reply_timeout() -> Duration {
+    Duration::from_secs(20) + transfer_time(MAX_REPLY_BYTES)
+}
+
+/// Sends `body` to the server at `to`, with proof that this agent holds `key`. The error is a message for operators.
+pub async fn enroll<R: Runtime>(
+    tls: &AgentTls,
+    to: SocketAddr,
+    key: &PrivateScalar,
+    trust: EnrollmentTrust<'_>,
+    body: Bytes,
+) -> Result<Bytes, String> {
+    if body.len() > MAX_REQUEST_BYTES {
+        return Err(format!("the request has {} bytes, and the limit is {MAX_REQUEST_BYTES}", body.len()));
+    }
+    let dial = async { tls.enroll(R::tcp_connect(to).await.map_err(|error| os_text(&error))?, to.ip(), key, trust).await };
+    let mut wire = FrameStream::new(timeout::<R, _>(DIAL_TIMEOUT, dial).await.map_err(|late| late.to_string())??, MAX_REPLY_BYTES);
+    let exchange = async {
+        wire.send(&Frame::plain(FrameKind::Hello, 0, body)).await?;
+        wire.receive().await
+    };
+    let reply =
+        timeout::<R, _>(reply_timeout(), exchange).await.map_err(|late| late.to_string())?.map_err(|error| handshake_text(&error))?;
+    if reply.kind == FrameKind::Hello { Ok(reply.body) } else { Err(String::from_utf8_lossy(&reply.body).into_owned()) }
+}
+
+/// A connection whose request has arrived.
+pub(super) struct PendingEnrollment<S> {
+    wire: FrameStream<MaybeTls<S>>,
+    key: PublicPoint,
+    body: Bytes,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> PendingEnrollment<S> {
+    pub(super) async fn receive(stream: MaybeTls<S>) -> Result<PendingEnrollment<S>, String> {
+        let key = stream.peer_certificate().and_then(|own| PublicPoint::in_certificate(own)).ok_or("enrollment needs a P-256 key")?;
+        let mut wire = FrameStream::new(stream, MAX_REQUEST_BYTES);
+        let body = wire.receive().await.map_err(|error| error.to_string())?.body;
+        Ok(PendingEnrollment { wire, key, body })
+    }
+
+    pub(super) async fn answer<R: Runtime>(mut self, handler: &impl Handler, peer: SocketAddr) {
+        let exchange = async {
+            let reply = match handler.enroll(peer, self.key, self.body).await {
+                Ok(body) => Frame::plain(FrameKind::Hello, 0, body),
+                Err(why) => Frame::plain(FrameKind::Refusal, 0, why.into()),
+            };
+            if self.wire.send(&reply).await.is_ok() {
+                self.wire.shutdown().await;
+            }
+        };
+        // The agent retries.
+        let _ = timeout::<R, _>(reply_timeout(), exchange).await;
+    }
+}

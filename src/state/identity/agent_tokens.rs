@@ -1,0 +1,92 @@
+//! Keeps the ACL tokens of enrolled nodes in step with the identity table, within the same log entry.
+
+use super::{EnrolledNode, IdentityCommand, IdentityRow};
+use crate::acl::PolicyTemplate;
+use crate::model::{Table, Topic, Touched};
+use crate::state::acl::{AclCommand, AclLinks, AclToken, TemplatedPolicy, TokenSpec};
+use crate::state::nodes::fold;
+use crate::state::{AppliedAt, Reply, State};
+use std::sync::Arc;
+
+const DESCRIPTION: &str = "Agent token of the enrolled node ";
+
+pub(in crate::state) fn apply(state: &mut State, at: AppliedAt, command: &IdentityCommand, touched: &mut Touched) -> Reply {
+    let before = state.identity.clone();
+    let table = Arc::make_mut(&mut state.identity);
+    if let Err(why) = table.change(at.at, command) {
+        return Reply::Refused(why);
+    }
+    table.marks.0 = at.index;
+    if table.ca != before.ca {
+        table.marks.1 = at.index;
+        touched.add(Topic::Table(Table::Trust));
+    }
+    let names = match command {
+        IdentityCommand::Enroll { node: EnrolledNode { name, .. }, .. } | IdentityCommand::RevokeNode(name) => vec![name],
+        IdentityCommand::Import(rows) => {
+            rows.iter().filter_map(|row| if let IdentityRow::Node(node) = row { Some(&node.name) } else { None }).collect()
+        }
+        _ => Vec::new(),
+    };
+    let mut changes = Vec::new();
+    for (old, new) in names.into_iter().map(|name| (before.node(name), table.node(name))).filter(|(old, new)| old != new) {
+        changes.extend(old.and_then(|old| old.token.as_ref()).map(|token| AclCommand::DeleteToken(token.ids.accessor)));
+        changes.extend(new.and_then(creation));
+    }
+    if let IdentityCommand::RevokeNode(name) = command {
+        changes.extend(deletions(state, |token| sole_node(state, token) == Some(fold(name.as_str()))));
+    }
+    change_acls(state, at, &changes, touched);
+    Reply::Done
+}
+
+/// Moves the identity table into a restored state. The archive may be older than a node's enrollment or revocation, or
+/// from another cluster, so its agent tokens are brought up to date.
+pub(in crate::state) fn carry_over(old: &State, restored: &mut State, at: AppliedAt, touched: &mut Touched) {
+    let table = &old.identity;
+    restored.identity = table.clone();
+    if table.ca.is_none() {
+        return;
+    }
+    let has_token = |node: &&EnrolledNode| node.token.as_ref().is_some_and(|token| old.acl.token(token.ids.accessor).is_some());
+    // An archive of a cluster without ACLs would give a management token to the first caller.
+    if !restored.acl.is_bootstrapped() && table.nodes().any(|node| has_token(&node)) {
+        restored.acl = old.acl.clone();
+    }
+    let mut changes = deletions(restored, |token| {
+        let is_replaced = token.spec.description.starts_with(DESCRIPTION) && old.acl.token(token.accessor).is_none();
+        is_replaced || sole_node(old, token).is_some_and(|name| table.revoked.contains_key(&name))
+    });
+    // Creating a token that the archive has is refused, and changes nothing.
+    changes.extend(table.nodes().filter(has_token).filter_map(creation));
+    change_acls(restored, at, &changes, touched);
+}
+
+fn change_acls(state: &mut State, at: AppliedAt, changes: &[AclCommand], touched: &mut Touched) {
+    for change in changes {
+        Arc::make_mut(&mut state.acl).apply(at, change, touched);
+    }
+}
+
+fn creation(node: &EnrolledNode) -> Option<AclCommand> {
+    let token = node.token.as_ref()?;
+    let identity =
+        TemplatedPolicy { template: PolicyTemplate::Node, name: node.name.to_string(), datacenters: vec![token.datacenter.to_string()] };
+    let dns = token.serves_dns.then(|| TemplatedPolicy { template: PolicyTemplate::Dns, name: String::new(), datacenters: Vec::new() });
+    let links = AclLinks { identities: vec![identity], templated: dns.into_iter().collect(), ..AclLinks::default() };
+    let spec = TokenSpec { description: format!("{DESCRIPTION}{}", node.name), links, local: true, ..TokenSpec::default() };
+    Some(AclCommand::CreateToken { ids: token.ids.clone(), spec, ttl: None })
+}
+
+fn deletions(state: &State, is_chosen: impl Fn(&AclToken) -> bool) -> Vec<AclCommand> {
+    state.acl.tokens().filter(|token| is_chosen(token)).map(|token| AclCommand::DeleteToken(token.accessor)).collect()
+}
+
+/// The lowercase name of the only node that a token has an identity for. Any other token may be shared between agents,
+/// or belong to a namesake in another datacenter.
+fn sole_node(state: &State, token: &AclToken) -> Option<Arc<str>> {
+    let links = &token.spec.links;
+    let mut nodes = links.identities.iter().chain(&links.templated).filter(|one| one.template == PolicyTemplate::Node);
+    let (one, here) = (nodes.next().filter(|_| nodes.next().is_none())?, state.identity.ca()?.datacenter.as_str());
+    one.datacenters.iter().all(|datacenter| datacenter == here).then(|| fold(&one.name))
+}
