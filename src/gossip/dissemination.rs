@@ -75,7 +75,8 @@ impl Gossip {
                 break;
             }
             let addr = self.table[target].profile.addr;
-            self.transmit(addr, None, None);
+            // A member that has left may have been revoked, and a query can carry the next gossip key.
+            self.transmit_with(addr, None, None, self.table[target].mark() != LastingCondition::Left);
         }
         if self.table.live().is_empty() && self.recent.is_empty() {
             // No peers. Later members catch up by push/pull.
@@ -88,6 +89,10 @@ impl Gossip {
 
     /// Sends one datagram: `head`, then `first`, then as many broadcasts as fit.
     pub(super) fn transmit(&mut self, to: SocketAddr, head: Option<&ProbeMessage>, first: Option<&Rumor>) {
+        self.transmit_with(to, head, first, true);
+    }
+
+    fn transmit_with(&mut self, to: SocketAddr, head: Option<&ProbeMessage>, first: Option<&Rumor>, has_events: bool) {
         let version = super::Versions::OURS.min;
         let mut packet = PacketBuilder::new(version, head);
         if let Some(rumor) = first {
@@ -98,7 +103,9 @@ impl Gossip {
         let budget = self.setup.tuning.udp_buffer.saturating_sub(ENCRYPTION_OVERHEAD + CHECKSUM_BYTES);
         self.broadcasts.fill(&mut packet, budget, limit, reported);
         // Events use the space that membership updates leave.
-        self.event_broadcasts.fill(&mut packet, budget, limit, None);
+        if has_events {
+            self.event_broadcasts.fill(&mut packet, budget, limit, None);
+        }
         if !self.has_broadcasts() {
             self.timers.spread = None;
         }

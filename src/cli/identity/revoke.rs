@@ -42,7 +42,12 @@ fn revoke(call: &Invocation<'_>, name: &str) -> Result<NodeRevocation, String> {
 fn remove_member(call: &Invocation<'_>, name: &str) -> Result<(), String> {
     for _ in 0..MAX_POLLS {
         match revoke(call, name)?.member_status.as_deref() {
-            None => return Ok(()),
+            None => {
+                return call
+                    .env
+                    .pause(POLL_INTERVAL, "Waiting for all members to learn that it has left")
+                    .map_err(|error| error.to_string());
+            }
             Some("failed") => {
                 _ = call.client()?.succeed("PUT", &format!("/v1/agent/force-leave/{}", path(name)), QueryParams::default(), Vec::new())?
             }

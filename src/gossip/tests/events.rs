@@ -1,7 +1,7 @@
 //! User events reach every member once, in Lamport order, also after a partition. New members get no earlier events.
 
-use super::net::{Net, addr, drain, machine_among, packets, start, tell};
-use crate::gossip::packet::Rumor;
+use super::net::{Net, addr, claim, drain, machine_among, packets, pass, start, tell};
+use crate::gossip::packet::{ClaimKind, Rumor};
 use crate::gossip::{Gossip, GossipInput, GossipOutput, MAX_SAID, Scope, UserEvent};
 use crate::model::Machine;
 use std::collections::BTreeMap;
@@ -33,6 +33,17 @@ fn fired(outputs: &[GossipOutput]) -> Vec<(u64, u128)> {
 
 fn of_time(at: u64, id: u128) -> Rumor {
     Rumor::Event(Arc::new(UserEvent { at, ..event(id, "e") }))
+}
+
+#[test]
+fn a_member_that_has_left_gets_no_events() {
+    let mut machine = machine_among(1, &[2, 3]);
+    tell(&mut machine, start(), 3, vec![claim(ClaimKind::Left, 3, 0, 3)]);
+    machine.handle(start(), GossipInput::Fire { event: event(1, "secret") });
+    let sent = packets(&pass(&mut machine, start() + Duration::from_secs(1)));
+    let has_event =
+        |n| sent.iter().any(|(to, packet)| *to == addr(n) && packet.rumors.iter().any(|rumor| matches!(rumor, Rumor::Event(_))));
+    assert_eq!([2, 3].map(has_event), [true, false]);
 }
 
 #[test]

@@ -178,9 +178,9 @@ fn a_revoked_node_is_cut_off_until_it_has_a_new_join_token() {
     assert!(agents[0].run(&root, "node revoke", &["n44"]).1.contains("no node is named n44"));
     assert!(agents[0].prints(&root, "node revoke", &["n4"]).contains("gossip key, which must be rotated"));
     assert_eq!(agents[1].ask(&string(&own["SecretID"]), "GET /v1/catalog/nodes", "").status, 403);
-    // It notices only because the servers have closed its connection.
-    assert_eq!(client.ended(LONG), Some(1), "{}", client.said());
     agents[0].prints(&root, "node revoke", &["-rotate-gossip-key", "n4"]);
+    // It notices only because the servers have closed its connection.
+    assert!(client.ended(LONG) == Some(1) && !client.said().contains("the gossip keyring was changed"), "{}", client.said());
     assert_refused(client.started(), "this node was revoked");
     let client = run_line(&site, 4, &new_line(&agents[0], &root, &[]));
     await_writes(&client, &root);
