@@ -110,8 +110,10 @@ impl ClusterSettings {
         if config.encryption.key.is_none() {
             (config.encryption.verify_incoming, config.encryption.verify_outgoing) = self.verifies_gossip;
         }
-        if config.retry_join.is_empty() {
-            config.retry_join = self.join.iter().map(ToString::to_string).collect();
+        // The printed command names only one server, and a client agent that has left remembers no members.
+        if config.retry_join.is_empty() || !config.server {
+            let others: Vec<String> = self.join.iter().map(ToString::to_string).filter(|one| !config.retry_join.contains(one)).collect();
+            config.retry_join.extend(others);
         }
         if let Some((default_policy, down_policy, token_ttl)) = self.acl {
             if !std::mem::replace(&mut config.acl.enabled, true) {

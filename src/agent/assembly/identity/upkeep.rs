@@ -1,6 +1,7 @@
 //! The tasks that follow the roots and revocations, and renew the agent's certificate.
 
 use super::AgentIdentity;
+use super::credentials::AgentCredentials;
 use super::enroll::{EnrollmentAttempt, EnrollmentBackoff, adopt_keys, subject_of};
 use crate::agent::assembly::handle::{Agent, ShutdownMode};
 use crate::agent::wire::Refusal;
@@ -38,7 +39,7 @@ impl<R: Runtime> Agent<R> {
         let agent = self.clone();
         self.keep(async move {
             match agent.raft() {
-                Some(raft) => agent.follow_own_state(&identity, raft).await,
+                Some(raft) => _ = tokio::join!(biased; agent.follow_own_state(&identity, raft), agent.follow_revocations(&identity)),
                 None => agent.follow_servers(&identity).await,
             }
         });
@@ -63,6 +64,29 @@ impl<R: Runtime> Agent<R> {
             if let Ok(Err(_)) = timeout::<R, _>(CUT_OFF_AFTER, raft.changed(vec![Topic::Table(Table::Trust)], index)).await {
                 sleep::<R>(RETRY_INTERVAL).await;
             }
+        }
+    }
+
+    /// A server whose log is behind still forwards requests, so it must not wait for the log to learn of a revocation.
+    async fn follow_revocations(&self, identity: &AgentIdentity<R>) {
+        let mut index = 0;
+        while !self.0.lifecycle.is_draining() {
+            let read = self.router().read(&Query::Trust, &ReadOptions { min_index: index, ..ReadOptions::default() }, None).await;
+            let Ok((changed, Rows::Trust(Some(trust)))) =
+                read.map(|answered| (answered.answer.marks.index, answered.answer.rows.into_rows()))
+            else {
+                sleep::<R>(RETRY_INTERVAL).await;
+                continue;
+            };
+            index = changed;
+            // A new root comes only from the log, which also has its key.
+            let follow = |credentials: &mut AgentCredentials| {
+                if credentials.trust.as_ref().is_some_and(|known| known.active == trust.active && known.revoked != trust.revoked) {
+                    credentials.follow(trust, credentials.ca_key.clone());
+                }
+            };
+            identity.update(&self.0.tls, follow).await;
+            identity.news.notify_one();
         }
     }
 

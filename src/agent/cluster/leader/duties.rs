@@ -270,7 +270,12 @@ impl<R: Runtime> TermDuties<'_, R> {
     pub(super) fn snapshot(&self) -> ClusterSnapshot {
         let stats = self.leader.raft.stats();
         let datacenter = &self.leader.config.datacenter;
-        let pooled = self.leader.lan.members().iter().filter_map(|member| PooledServer::of(member, datacenter)).collect();
+        let (members, identity) = (self.leader.lan.members(), self.leader.raft.view().state.identity().clone());
+        let pooled = members
+            .iter()
+            .filter(|member| !identity.is_revoked(member.name()))
+            .filter_map(|member| PooledServer::of(member, datacenter))
+            .collect();
         let raft_members = stats.configuration.servers.iter().map(|(id, configured)| {
             let ours = *id == self.leader.node_id;
             let progress = stats.peers.get(id);
