@@ -30,6 +30,7 @@ const TARGETS: &[Target] = &[
     Target { name: "definition", run: targets::definition::run, seeds: targets::definition::seeds, rounds: 6000 },
     Target { name: "dns_message", run: targets::dns_message::run, seeds: targets::dns_message::seeds, rounds: 3000 },
     Target { name: "dns_records", run: targets::dns_records::run, seeds: targets::dns_records::seeds, rounds: 3000 },
+    Target { name: "consul_files", run: targets::consul_files::run, seeds: targets::consul_files::seeds, rounds: 1000 },
     Target { name: "enrollment", run: targets::enrollment::run, seeds: targets::enrollment::seeds, rounds: 4000 },
     Target { name: "gossip_packet", run: targets::gossip_packet::run, seeds: targets::gossip_packet::seeds, rounds: 3000 },
     Target { name: "http_answer", run: targets::http_answer::run, seeds: targets::http_answer::seeds, rounds: 4000 },
@@ -176,6 +177,11 @@ fn http_answers_of_any_bytes_are_read_or_refused() {
 #[test]
 fn kv_request_lines_of_any_bytes_are_understood_or_refused() {
     target("kv_request_line").replay();
+}
+
+#[test]
+fn consuls_files_of_any_bytes_are_read_or_refused() {
+    target("consul_files").replay();
 }
 
 #[test]

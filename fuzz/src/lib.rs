@@ -4,6 +4,7 @@
 pub mod acl_rules;
 pub mod auto_join;
 pub mod catalog_body;
+pub mod consul_files;
 pub mod definition;
 pub mod dns_message;
 pub mod dns_records;

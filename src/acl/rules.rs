@@ -97,6 +97,26 @@ pub fn parse_rules(text: &str, unknown: UnknownWords) -> Result<Vec<Rule>, Rules
     Ok(reader.rules)
 }
 
+/// Writes rules as HCL.
+pub fn write_rules(rules: &[Rule]) -> String {
+    let blocks = rules.iter().filter(|rule| rule.resource != Resource::Intention).map(|rule| {
+        if !rule.resource.has_names() {
+            return rule.to_string();
+        }
+        let is_its = |other: &&Rule| other.resource == Resource::Intention && (other.scope, &other.name) == (rule.scope, &rule.name);
+        let intentions = (rule.resource == Resource::Service).then(|| rules.iter().find(is_its)).flatten();
+        let intentions = intentions.map(|other| format!("  intentions = \"{}\"\n", other.disposition.as_str())).unwrap_or_default();
+        let (suffix, name) = (if rule.scope == RuleScope::Prefix { "_prefix" } else { "" }, serde_json::Value::from(rule.name.as_str()));
+        format!("{}{suffix} {name} {{\n  policy = \"{}\"\n{intentions}}}", rule.resource.as_str(), rule.disposition.as_str())
+    });
+    blocks.collect::<Vec<_>>().join("\n\n")
+}
+
+/// Translates rules from the syntax before Consul 1.4, in which every name is a prefix.
+pub fn translate_legacy_rules(text: &str, unknown: UnknownWords) -> Result<String, RulesError> {
+    Ok(write_rules(&parse_rules(text, unknown)?.into_iter().map(|rule| Rule { scope: RuleScope::Prefix, ..rule }).collect::<Vec<_>>()))
+}
+
 struct RuleReader<'a> {
     text: &'a str,
     unknown: UnknownWords,

@@ -21,6 +21,7 @@ pub mod limit;
 pub mod local;
 pub mod lock;
 pub mod metrics;
+pub mod migration;
 pub mod monitor;
 pub mod number;
 pub mod operator;

@@ -337,6 +337,11 @@ pub(super) fn check(value: &DefinitionValue) -> Result<SentCheck, ApiError> {
     Ok(SentCheck { node: text("Node")?, spec })
 }
 
+/// The stored form of a check's `Definition`.
+pub(crate) fn stored_definition(json: &[u8]) -> Result<String, ApiError> {
+    Ok(definition::read(&bodies::parse(json).map_err(unread)?)?.json)
+}
+
 /// Reads the body of a deregistration: of a service, else of a check, else of the whole node.
 ///
 /// # Errors

@@ -15,7 +15,7 @@ const MAIN: [&str; 7] = ["agent", "members", "catalog", "services", "kv", "lock"
 const BY_PURPOSE: [(&str, &str); 6] = [
     ("Workloads:", "run, proxy, maint, docker, registrator"),
     ("Events:", "event, query, exec"),
-    ("Cluster:", "join, leave, force-leave, tags, operator, snapshot"),
+    ("Cluster:", "join, leave, force-leave, tags, operator, snapshot, migrate"),
     ("Security:", "acl, login, logout, tls, keygen, keyring, join-token, node"),
     ("Diagnostics:", "info, monitor, debug, rtt, version"),
     ("Setup:", "validate, reload, completion, man"),

@@ -26,6 +26,7 @@ mod lock;
 mod maint;
 mod manual;
 mod members;
+mod migrate;
 mod monitor;
 mod operator;
 mod program;

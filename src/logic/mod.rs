@@ -3,12 +3,14 @@
 pub mod access;
 pub mod antientropy;
 pub mod autopilot;
+pub mod consul;
 pub mod discover;
 pub mod events;
 pub mod expiry;
 pub mod federation;
 pub mod local;
 pub mod login;
+pub(crate) mod migration;
 pub mod proxy;
 pub mod query;
 pub mod rate_limit;

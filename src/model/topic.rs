@@ -62,6 +62,8 @@ pub enum Table {
     AclRoles,
     /// Auth methods and binding rules.
     AclAuth,
+    /// The phase of a live migration.
+    Migration,
 }
 
 /// What commands changed, in the order they changed it.

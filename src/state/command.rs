@@ -5,6 +5,7 @@ use super::autopilot::AutopilotSettings;
 use super::checks::CheckSpec;
 use super::coordinates::Located;
 use super::identity::IdentityCommand;
+use super::migration::MigrationCommand;
 use super::nodes::NodeSpec;
 use super::queries::QueryCommand;
 use super::restore::RestoreCommand;
@@ -82,6 +83,8 @@ pub enum Command {
     NameCluster(u64),
     /// Server-internal: changes the built-in CA, join tokens or enrolled nodes. Returns [`Reply::Done`].
     Identity(Box<IdentityCommand>),
+    /// Leader-internal: a step of a live migration from Consul.
+    Migration(Box<MigrationCommand>),
 }
 
 /// The position of a write among all writes of one agent.
@@ -274,7 +277,7 @@ pub enum Reply {
     },
     /// The token, policy or role as it was written.
     Acl(AclRow),
-    /// The new key of a sequence.
+    /// The new key of a sequence. During a migration also the ID that Consul chose for a session or prepared query.
     Created(Key),
     /// The auth method or binding rule as it was written, or the token of a login.
     Auth(AuthRow),

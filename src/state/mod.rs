@@ -20,6 +20,7 @@ pub mod identity;
 mod interner;
 mod invariants;
 pub mod kv;
+pub mod migration;
 mod node_key;
 pub mod nodes;
 mod order;
@@ -27,6 +28,7 @@ pub mod queries;
 pub mod recent_changes;
 mod removed_names;
 mod restore;
+mod rows;
 mod sequence;
 pub mod services;
 pub mod sessions;
@@ -39,7 +41,9 @@ pub use crate::model::Touched;
 pub use command::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, WriteOrder};
 pub use queries::QueryCommand;
 pub use restore::RestoreCommand;
+pub use rows::{CatalogRows, NodeRows, StateRows, WithIndexes};
 pub use sessions::SessionCommand;
+pub(crate) use snapshot::batches;
 pub use txn::{CatalogOp, TxnOp, TxnRead, TxnReply};
 pub use write_order::{MAX_LIFE_STEP, MAX_OPEN_WRITES};
 
@@ -69,6 +73,7 @@ pub struct State {
     /// Behind one pointer: the state is cloned for every batch, and these seldom change.
     acl: Arc<acl::AclTables>,
     identity: Arc<identity::IdentityTable>,
+    migration: Option<Arc<migration::Migration>>,
     lineage: restore::Lineage,
     cluster: Option<u64>,
     format: FormatLevel,
@@ -121,7 +126,10 @@ impl State {
         self.kv.history.turn(stamped.at);
         let at = AppliedAt { index, at: stamped.at, format: self.format };
         let reply = match &stamped.command {
+            // It was proposed just before the migration began. The switch would lose it.
+            command if self.is_following() && command.is_consuls() => Reply::Refused("a migration has just begun: try again".to_owned()),
             Command::Nothing => Reply::Done,
+            Command::Migration(command) => self.migrate(log, at, command, &mut touched).map_or_else(Reply::Refused, |()| Reply::Done),
             Command::Kv(command) => self.apply_kv(at, command, &mut touched),
             Command::Fenced { token, then } => match self.kv.check_token(token) {
                 Ok(()) => self.apply_kv(at, then, &mut touched),

@@ -17,6 +17,8 @@ pub const STAGING_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Highest index accepted in a restored row, to leave room for future ones.
 const HIGHEST: Index = u64::MAX / 4;
 
+const SUPERSEDED: &str = "another restore began meanwhile, or this one was given up";
+
 /// One idempotent step of a restore, which is identified by a random ID. Returns [`Reply::Took`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreCommand {
@@ -119,19 +121,19 @@ impl State {
             }
             RestoreCommand::Piece { restore, offset, bytes } => self.take_piece(at, *restore, *offset, bytes),
             RestoreCommand::Commit { restore } if self.lineage.last == *restore => Reply::Took(true),
-            RestoreCommand::Commit { restore } => match self.restoring.take_if(|on| on.restore == *restore) {
-                Some(on) => match on.loader.finish() {
-                    Ok(state) => self.replace(log, at, *restore, state, touched),
-                    Err(e) => Reply::Refused(e.to_string()),
-                },
-                None => superseded(),
-            },
+            RestoreCommand::Commit { restore } => {
+                self.take_staged(*restore).map_or_else(Reply::Refused, |state| self.replace(log, at, *restore, state, touched))
+            }
             RestoreCommand::Forget { restore } => Reply::Took(self.restoring.take_if(|on| on.restore == *restore).is_some()),
         }
     }
 
+    pub(super) fn take_staged(&mut self, restore: u128) -> Result<State, String> {
+        self.restoring.take_if(|on| on.restore == restore).ok_or(SUPERSEDED)?.loader.finish().map_err(|e| e.to_string())
+    }
+
     fn take_piece(&mut self, at: Timestamp, restore: u128, offset: u64, bytes: &Bytes) -> Reply {
-        let Some(on) = self.restoring.as_mut().filter(|on| on.restore == restore) else { return superseded() };
+        let Some(on) = self.restoring.as_mut().filter(|on| on.restore == restore) else { return Reply::Refused(SUPERSEDED.to_owned()) };
         if offset < on.taken {
             // A retry: the sender missed the first reply.
             return Reply::Took(true);
@@ -149,7 +151,7 @@ impl State {
         }
     }
 
-    fn replace(&mut self, log: Index, now: Timestamp, restore: u128, mut state: State, touched: &mut Touched) -> Reply {
+    pub(super) fn replace(&mut self, log: Index, now: Timestamp, restore: u128, mut state: State, touched: &mut Touched) -> Reply {
         let last = state.last_change();
         if last > HIGHEST {
             return Reply::Refused(format!("its last change has index {last}, which leaves no room for more"));
@@ -166,10 +168,6 @@ impl State {
         touched.add_everything();
         Reply::Took(true)
     }
-}
-
-fn superseded() -> Reply {
-    Reply::Refused("another restore began meanwhile, or this one was given up".to_owned())
 }
 
 #[cfg(test)]

@@ -5,10 +5,12 @@
 //! truncation. Corruption is left to the file's checksum.
 
 mod catalog;
+mod from_rows;
 mod loader;
 mod sessions;
 pub(super) mod tally;
 
+pub(super) use from_rows::encode_rows;
 pub(super) use loader::{Loader, SnapshotOrigin};
 
 use super::State;
@@ -18,6 +20,7 @@ use super::checks::StoredHistory;
 use super::coordinates::Located;
 use super::identity::IdentityRow;
 use super::kv::{Entry, TreeTombstone};
+use super::migration::Migration;
 use super::nodes::fold;
 use super::queries::section::{self as queries, QuerySection};
 use super::restore::{Lineage, RestoreInProgress};
@@ -73,6 +76,8 @@ enum SnapshotSection {
     AclReplication(ReplicationSection),
     /// Rows of the identity table, with its indexes. Not in archives.
     Identity(Vec<IdentityRow>, (Index, Index)),
+    /// Not in archives.
+    Migration(Arc<Migration>),
 }
 
 impl SnapshotSection {
@@ -96,7 +101,7 @@ impl SnapshotSection {
             SnapshotSection::Format(level) => *level,
             SnapshotSection::Acl(section) => section.needs(),
             SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
-            SnapshotSection::Identity(..) => FormatLevel::IDENTITY,
+            SnapshotSection::Identity(..) | SnapshotSection::Migration(_) => FormatLevel::IDENTITY,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
             SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => FormatLevel::FEDERATION,
         }
@@ -134,6 +139,7 @@ impl State {
                 .chain(trees)
                 .chain(federation)
                 .chain(identity)
+                .chain(self.migration.clone().map(SnapshotSection::Migration))
                 .chain(histories)
                 .chain(lineage)
                 .chain(begun)
@@ -200,6 +206,7 @@ impl State {
                 table.marks = marks;
                 Ok(())
             }
+            SnapshotSection::Migration(migration) => in_order(self.migration.replace(migration).is_none()),
             SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
             SnapshotSection::AclReplication(section) => in_order(Arc::make_mut(&mut self.acl).add_replication(section)),
             SnapshotSection::Autopilot(row) => in_order(self.autopilot.row.replace(row).is_none()),
@@ -276,7 +283,7 @@ fn frame(section: &SnapshotSection) -> Vec<u8> {
 }
 
 /// The format level that a framed section needs: its version byte follows its length.
-pub(super) fn needs(section: &[u8]) -> FormatLevel {
+pub(crate) fn needs(section: &[u8]) -> FormatLevel {
     section.get(4).map_or(FormatLevel::FIRST, |version| FormatLevel::of_version(*version))
 }
 
@@ -289,7 +296,7 @@ fn in_order(holds: bool) -> Result<(), CodecError> {
 }
 
 /// Groups rows into batches of about [`SECTION_BYTES`].
-pub(super) fn batches<T>(rows: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = Vec<T>> {
+pub(crate) fn batches<T>(rows: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = Vec<T>> {
     let mut rows = rows.peekable();
     std::iter::from_fn(move || {
         rows.peek()?;

@@ -258,7 +258,7 @@ fn a_damaged_archive_is_refused_whole_by_the_command_and_by_the_servers() {
     assert!(agent.put("app/a", "newer"));
     let before = agent.get("/v1/kv/?recurse").expect("an answer");
     let mut all = damaged(&whole);
-    all.push(("another product's", foreign(&site.folder), "failed to read snapshot metadata"));
+    all.push(("another product's", foreign(&site.folder), "hash check failed"));
     let other = site.folder.join("damaged");
     for (what, bytes, why) in all {
         fs::write(&other, &bytes).expect("written");

@@ -98,6 +98,7 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
         Command::Restore(_)
         | Command::Query(_)
         | Command::Identity(_)
+        | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
         | Command::Acl(_)
@@ -118,6 +119,7 @@ fn is_checked(command: &Command) -> bool {
         | Command::Fenced { .. }
         | Command::Query(_)
         | Command::Identity(_)
+        | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
         | Command::Acl(_)

@@ -158,6 +158,7 @@ impl Applied {
             Command::Restore(_)
             | Command::Query(_)
             | Command::Identity(_)
+            | Command::Migration(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
             | Command::Acl(_)

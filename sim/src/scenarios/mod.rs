@@ -15,6 +15,7 @@ pub mod gossip_scale;
 pub mod hello;
 pub mod joining;
 pub mod locks;
+pub mod migrate;
 pub mod networks;
 pub mod outage;
 pub mod promise;
@@ -128,6 +129,8 @@ pub const ALL: &[Scenario] = &[
         .about("data directories move to other addresses or are copied, and an agent joins the wrong datacenter"),
     with_script("new-keys", |_| Box::pin(rotation::new_keys()))
         .about("gossip keys are rotated while agents crash and are partitioned: the pool must not split"),
+    with_script("migrate", |_| Box::pin(migrate::migrate()))
+        .about("a live migration from a second cluster, under crashes, power loss and partitions"),
     with_script("secure", |_| Box::pin(secure::secure()))
         .about("a -secure cluster forms, rotates its CA and revokes a node, under crashes, power loss and partitions"),
     with_script("outage", |_| Box::pin(outage::outage()))

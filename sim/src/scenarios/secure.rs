@@ -193,8 +193,8 @@ impl SecureRun {
     }
 }
 
-/// Mostly short, so that faults also fall between the steps of one enrollment.
-fn pause(rng: &mut Prng) -> Duration {
+/// Mostly short, so that faults also fall between the steps of one operation.
+pub(super) fn pause(rng: &mut Prng) -> Duration {
     let max = Duration::from_millis(*rng.pick(&[30, 300, 2_000, 6_000]));
     rng.duration(&(Duration::ZERO..max))
 }
@@ -203,6 +203,6 @@ fn management() -> Requester {
     Requester::Token(Secret::new(MANAGEMENT))
 }
 
-fn violation(id: &'static str, message: String) -> Violation {
+pub(super) fn violation(id: &'static str, message: String) -> Violation {
     Violation { id, message, at: now() }
 }

@@ -245,9 +245,11 @@ impl<R: Runtime> Agent<R> {
                     lan: self.lan().clone(),
                     state: leader,
                 });
-                let timers = duties.clone();
+                let (timers, router) = (duties.clone(), self.0.router.clone());
                 self.keep(async move { duties.keep_cluster_in_order().await });
-                self.keep(async move { timers.expire_timers().await });
+                self.keep(async move {
+                    tokio::join!(biased; timers.expire_timers(), router.lead_migrations(&timers.raft, &timers.lan));
+                });
             }
         }
         self.0.watches.apply(&self.config().watches);

@@ -9,5 +9,6 @@ pub(crate) mod federation;
 pub(crate) mod formats;
 pub(crate) mod identity_admin;
 pub(crate) mod leader;
+pub(crate) mod migration;
 pub(crate) mod raft_admin;
 pub(crate) mod requests;

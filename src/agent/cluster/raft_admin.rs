@@ -69,6 +69,7 @@ impl<R: Runtime> Router<R> {
                 AttemptEnd::Done(Ok(AgentResponse::Federation(FederationResponse::Replication(self.federation().replication_status(raft)))))
             }
             Operation::Identity(operation) => Box::pin(self.manage_identity(raft, operation)).await,
+            Operation::Migration(operation) => self.manage_migration(raft, operation).await,
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(self.leader().servers_health::<R>()))),
             Operation::State => match self.leader().autopilot_state::<R>() {
                 Some(state) => AttemptEnd::Done(Ok(AgentResponse::State(state))),

@@ -4,6 +4,7 @@
 use super::member_memory::{self, LeftInOrder, MemberFile};
 use super::pool::PublishedPool;
 use crate::gossip::MemberStatus;
+use crate::logic::consul::is_member_file;
 use crate::model::simulation::is_planted;
 use crate::runtime::{Disk, DiskFile, Runtime, replace_file, sleep};
 use std::io;
@@ -19,6 +20,9 @@ const BLOAT: u64 = 4;
 
 /// A file up to this size is never compacted.
 const SMALL: u64 = 64 * 1024;
+
+/// Added to the file's name if Consul has written a file of that name.
+const BESIDE_CONSUL: &str = ".muster";
 
 /// A request to the file writer. If the queue is full, the request already in it covers the change.
 #[derive(Debug)]
@@ -45,6 +49,8 @@ impl<D: Disk> MemberFileWriter<D> {
             disk.create_dir(dir)?;
         }
         let memory = match disk.read(&name) {
+            // Consul needs its file to start here again, and its members are not ours.
+            Ok(bytes) if is_member_file(&bytes) && !name.ends_with(BESIDE_CONSUL) => return Self::open(disk, name + BESIDE_CONSUL),
             Ok(bytes) => MemberFile::read(&bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => MemberFile::default(),
             Err(error) => return Err(error),

@@ -11,6 +11,7 @@ use crate::api::event::GossipAnswers;
 use crate::api::identity::{IdentityOperation, IdentityOutcome};
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
+use crate::api::migration::{MigrationOperation, MigrationStatus};
 use crate::api::monitor::{Level, Monitor};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::proxy::ProxyStatus;
@@ -106,6 +107,17 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<IdentityOutcome, RequestError>> + Send {
         drop((requester, operation, dc));
         std::future::ready(Err(RequestError::Refused("there is no built-in CA".to_owned())))
+    }
+
+    /// Executes an operation of a live migration. Default: there can be none.
+    fn manage_migration(
+        &self,
+        requester: &Requester,
+        operation: MigrationOperation,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<MigrationStatus, RequestError>> + Send {
+        drop((requester, operation, dc));
+        std::future::ready(Err(RequestError::Refused("this backend cannot migrate".to_owned())))
     }
 
     /// Autopilot's health report.

@@ -65,8 +65,8 @@ pub enum DataDirError {
     /// It holds the Raft state of a Consul server.
     #[error(
         "data_dir {path} holds the state of a Consul server ({file}), which Muster cannot read: it would form an empty cluster. Nothing was \
-         changed. Keep this directory, give this server an empty data_dir, and copy the keys with `consul kv export` and `muster kv import`, \
-         as \"Migrate a cluster\" in docs/consul.md describes"
+         changed. Keep this directory, give this server an empty data_dir, and move the state with `consul snapshot save` and \
+         `muster snapshot restore`, as docs/migrate.md describes"
     )]
     Consul {
         /// The data directory.

@@ -3,6 +3,7 @@
 use crate::acl::{Permission, Resource};
 use crate::agent::wire::{AgentRequest, Operation};
 use crate::api::identity::IdentityOperation;
+use crate::api::migration::MigrationOperation;
 use crate::state::Command;
 
 /// Who may send an RPC.
@@ -24,10 +25,12 @@ impl AgentRequest {
             AgentRequest::Peers | AgentRequest::WanCoordinates => CallAccess::Open,
             AgentRequest::Claim { .. } | AgentRequest::ClaimStands { .. } => CallAccess::Servers,
             // Also without ACLs.
-            AgentRequest::Write { command: Command::Identity(_), .. } => CallAccess::Servers,
+            AgentRequest::Write { command: Command::Identity(_) | Command::Migration(_), .. } => CallAccess::Servers,
             AgentRequest::SaveSnapshot { .. } | AgentRequest::SnapshotPart { .. } => CallAccess::Needs(Resource::Acl.write(), ""),
             AgentRequest::Federation(request) => request.access(),
             AgentRequest::Operate { operation, .. } => match operation {
+                Operation::Migration(MigrationOperation::Status) => CallAccess::Needs(Resource::Operator.read(), ""),
+                Operation::Migration(_) => CallAccess::Needs(Resource::Acl.write(), ""),
                 Operation::Replication => CallAccess::Open,
                 Operation::Health | Operation::State | Operation::Configuration => CallAccess::Needs(Resource::Operator.read(), ""),
                 Operation::RemoveServer(_) | Operation::TransferLeader(_) => CallAccess::Needs(Resource::Operator.write(), ""),

@@ -13,6 +13,7 @@ pub(crate) use federation::{FederationRequest, FederationResponse};
 
 use crate::acl::Denial;
 use crate::api::identity::{IdentityOperation, IdentityOutcome};
+use crate::api::migration::{MigrationOperation, MigrationStatus};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::MAX_VALUE_BYTES;
@@ -122,7 +123,7 @@ impl AgentRequest {
             AgentRequest::Write { command, .. } => command.needs(),
             AgentRequest::Read { query, .. } => query.needs(),
             AgentRequest::ReadOrOffer { query, .. } => query.needs().max(FormatLevel::SHARED_ANSWERS),
-            AgentRequest::Operate { operation: Operation::Identity(_), .. } => FormatLevel::IDENTITY,
+            AgentRequest::Operate { operation: Operation::Identity(_) | Operation::Migration(_), .. } => FormatLevel::IDENTITY,
             AgentRequest::OfferedRows(_) => FormatLevel::SHARED_ANSWERS,
             AgentRequest::Federation(_) | AgentRequest::Operate { operation: Operation::Replication, .. } => FormatLevel::FEDERATION,
             AgentRequest::Subscribe(ask) | AgentRequest::ChangeSubscription(ask) => {
@@ -168,6 +169,8 @@ pub(crate) enum Operation {
     Replication,
     /// Manages the built-in CA.
     Identity(IdentityOperation),
+    /// Manages a live migration from Consul.
+    Migration(MigrationOperation),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -197,6 +200,7 @@ pub(crate) enum AgentResponse {
     OfferedRows(#[serde(with = "octets")] Bytes),
     Federation(FederationResponse),
     Identity(IdentityOutcome),
+    Migration(Box<MigrationStatus>),
 }
 
 impl AgentResponse {

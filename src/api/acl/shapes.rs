@@ -48,7 +48,9 @@ impl AclShape<'_> {
                 if let Some(at) = token.spec.expires {
                     map.serialize_entry("ExpirationTime", &spelling.expires.unwrap_or_else(|| at.rfc3339()))?;
                 }
-                map.serialize_entry("CreateTime", &token.created.rfc3339())?;
+                // A legacy token from Consul has none, which Go shows as the year 1.
+                let created = if token.created.as_unix_nanos() == 0 { "0001-01-01T00:00:00Z".to_owned() } else { token.created.rfc3339() };
+                map.serialize_entry("CreateTime", &created)?;
                 token.version
             }
             AclRow::Policy(policy) => {
@@ -58,7 +60,10 @@ impl AclShape<'_> {
                 if let AclShape::Whole(_) = self {
                     map.serialize_entry("Rules", &policy.spec.rules)?;
                 }
-                list(&mut map, "Datacenters", &policy.spec.datacenters)?;
+                match self {
+                    AclShape::Listed(_) if policy.spec.datacenters.is_empty() => map.serialize_entry("Datacenters", &())?,
+                    _ => list(&mut map, "Datacenters", &policy.spec.datacenters)?,
+                }
                 policy.version
             }
             AclRow::Role(role) => {

@@ -2,12 +2,11 @@
 
 use super::api::{AclApi, AclKind, content, text};
 use super::{grants, print};
-use crate::acl::{Resource, UnknownWords, parse_rules};
+use crate::acl::{UnknownWords, translate_legacy_rules};
 use crate::cli::args::too_many;
 use crate::cli::call::Invocation;
 use crate::cli::client::QueryParams;
 use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::model::quote;
 use serde_json::{Value, json};
 
 pub(super) fn bootstrap(call: &Invocation<'_>) -> CommandResult {
@@ -85,15 +84,5 @@ pub(super) fn translate_rules(call: &Invocation<'_>) -> CommandResult {
         [rules] => content(call, rules).map_err(|why| format!("Error! {why}"))?,
         more => return Err(format!("Error! Too many arguments: expected 1 got {}", more.len())),
     };
-    let rules = parse_rules(&old, UnknownWords::Refused).map_err(|why| format!("Error translating rules: {why}"))?;
-    let blocks = rules.iter().filter(|rule| rule.resource != Resource::Intention).map(|rule| {
-        if !rule.resource.has_names() {
-            return rule.to_string();
-        }
-        let is_service = rule.resource == Resource::Service;
-        let intentions = rules.iter().find(|other| is_service && other.resource == Resource::Intention && other.name == rule.name);
-        let intentions = intentions.map(|other| format!("  intentions = \"{}\"\n", other.disposition.as_str())).unwrap_or_default();
-        format!("{}_prefix {} {{\n  policy = \"{}\"\n{intentions}}}", rule.resource.as_str(), quote(&rule.name), rule.disposition.as_str())
-    });
-    Ok(Report::line(blocks.collect::<Vec<_>>().join("\n\n")))
+    translate_legacy_rules(&old, UnknownWords::Refused).map(Report::line).map_err(|why| format!("Error translating rules: {why}"))
 }

@@ -4,6 +4,8 @@ use super::{check, open};
 use crate::cli::args::{FlagSpec, switch, value};
 use crate::cli::call::Invocation;
 use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
+use crate::cli::table::{header, table};
+use crate::logic::consul::{ImportAction, ImportReport};
 use crate::model::visible;
 use crate::state::archive::{Meta, TableSize};
 use crate::state::kv::Entry;
@@ -33,6 +35,8 @@ struct InspectionShape<'a> {
     #[serde(rename = "StatsKV", skip_serializing_if = "Option::is_none")]
     stats_kv: Option<Vec<TableLine<'a>>>,
     total_size: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    import: Option<&'a ImportReport>,
 }
 
 #[derive(Serialize)]
@@ -56,13 +60,30 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
             *keys = Keys { count: keys.count + 1, bytes: keys.bytes + (entry.key.len() + entry.value.len()) as u64 };
         }
     };
-    let (meta, tables) = check(file, &open(file)?, &mut count).map_err(|e| format!("Error reading snapshot: {e}"))?;
+    let (meta, tables, import) = check(file, &open(file)?, &mut count).map_err(|e| format!("Error reading snapshot: {e}"))?;
     let mut dirs: Vec<(String, Keys)> = dirs.into_iter().collect();
     dirs.sort_by_key(|(_, keys)| std::cmp::Reverse(keys.bytes));
     Ok(match format {
-        OutputFormat::Pretty => Report::text(pretty(&meta, &tables, details.then_some(&dirs))),
-        OutputFormat::Json => Report::json(&shape(&meta, &tables, details.then_some(&dirs))),
+        OutputFormat::Pretty => Report::text(pretty(&meta, &tables, details.then_some(&dirs)) + &import_table(&import)),
+        OutputFormat::Json => Report::json(&InspectionShape {
+            import: meta.is_consul().then_some(&import),
+            ..shape(&meta, &tables, details.then_some(&dirs))
+        }),
     })
+}
+
+/// What an import would do with each kind of row. Empty for an empty report.
+pub(in crate::cli) fn import_table(report: &ImportReport) -> String {
+    let lines = report.0.iter().map(|line| {
+        let action = match line.action {
+            ImportAction::Taken => "taken",
+            ImportAction::LeftOut => "left out",
+            ImportAction::Refused => "refused",
+        };
+        [action.to_owned(), line.rows.clone(), line.count.to_string(), line.reason.clone()]
+    });
+    let rows: Vec<_> = [header(["Import", "Rows", "Count", "Reason"])].into_iter().chain(lines).collect();
+    if report.0.is_empty() { String::new() } else { format!("\n{}", table(&rows)) }
 }
 
 /// The first `depth` parts of a key.
@@ -75,7 +96,7 @@ fn shape<'a>(meta: &'a Meta, tables: &'a [TableSize], dirs: Option<&'a Vec<(Stri
     let stats = tables.iter().map(|table| TableLine { name: table.table, sum: table.bytes, count: table.rows }).collect();
     let of_dir = |(name, keys): &'a (String, Keys)| TableLine { name, sum: keys.bytes, count: keys.count };
     let stats_kv = dirs.map(|dirs| dirs.iter().map(of_dir).collect());
-    InspectionShape { meta, stats, stats_kv, total_size: tables.iter().map(|table| table.bytes).sum() }
+    InspectionShape { meta, stats, stats_kv, import: None, total_size: tables.iter().map(|table| table.bytes).sum() }
 }
 
 fn pretty(meta: &Meta, tables: &[TableSize], dirs: Option<&Vec<(String, Keys)>>) -> String {
@@ -86,7 +107,7 @@ fn pretty(meta: &Meta, tables: &[TableSize], dirs: Option<&Vec<(String, Keys)>>)
         ("Index", &meta.index),
         ("Term", &meta.term),
         ("Version", &meta.version),
-        ("Product", &meta.product),
+        ("Product", if meta.product.is_empty() { &"Consul" } else { &meta.product }),
     ];
     for (name, fact) in facts {
         writeln!(out, " {name:<12} {fact}").expect("a String takes all");

@@ -6,6 +6,7 @@ pub(super) mod save;
 
 use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
+use crate::logic::consul::{ConsulSnapshot, ImportAction, ImportReport, import_archive};
 use crate::state::archive::{ArchiveError, ArchiveReader, Meta, TableSize, Tally};
 use crate::state::kv::Entry;
 use std::fs::File;
@@ -23,7 +24,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "snapshot restore",
         arguments: "FILE",
-        about: "Replaces the cluster state with a snapshot; - is standard input.",
+        about: "Replaces the cluster state with a Muster or Consul snapshot; - is standard input.",
         example: "backup.snap",
         flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(restore::run),
@@ -45,8 +46,8 @@ fn open(file: &str) -> Result<File, String> {
     File::open(file).map_err(|e| format!("Error opening snapshot file: {file}: {e}"))
 }
 
-/// Reads and verifies a whole archive in chunks, calling `each` for every key.
-fn check(file: &str, opened: impl Read, each: &mut dyn FnMut(&Entry)) -> Result<(Meta, Vec<TableSize>), String> {
+/// Reads and verifies a whole archive in chunks, calling `each` for every key. Only Consul's has a report.
+fn check(file: &str, opened: impl Read, each: &mut dyn FnMut(&Entry)) -> Result<(Meta, Vec<TableSize>, ImportReport), String> {
     let wrong = |e: &dyn std::fmt::Display| format!("{file}: {e}");
     let damaged = |e: ArchiveError| match e {
         ArchiveError::Compression(e) if e.kind() == ErrorKind::UnexpectedEof => {
@@ -55,11 +56,20 @@ fn check(file: &str, opened: impl Read, each: &mut dyn FnMut(&Entry)) -> Result<
         other => wrong(&other),
     };
     let mut reader = ArchiveReader::open(BufReader::with_capacity(PIECE, opened)).map_err(damaged)?;
+    let meta = reader.meta().clone();
+    if meta.is_consul() {
+        let ConsulSnapshot { mut rows, mut report, tables, .. } = import_archive(reader).map_err(damaged)?;
+        std::mem::take(&mut rows.entries).iter().for_each(|entry| each(entry));
+        if let Err(why) = rows.encode() {
+            report.add(ImportAction::Refused, "conflicting rows", 1, &why);
+        }
+        return Ok((meta, tables, report));
+    }
     let mut tally = Ok(Tally::default());
     while let Some(piece) = reader.piece(PIECE).map_err(damaged)? {
         // A decoding error most likely means corruption, which the final checksum reports better.
         tally = tally.and_then(|mut tally| tally.take(&piece, each).map(|()| tally));
     }
     let tables = tally.and_then(Tally::finish).map_err(|e| wrong(&e))?;
-    Ok((reader.meta().clone(), tables))
+    Ok((meta, tables, ImportReport::default()))
 }

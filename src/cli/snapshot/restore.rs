@@ -5,6 +5,8 @@ use crate::cli::call::Invocation;
 use crate::cli::client::QueryParams;
 use crate::cli::report::{CommandResult, Report};
 use crate::cli::upload::FileBody;
+use crate::logic::consul::ImportAction;
+use crate::model::visible;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -18,21 +20,24 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let client = call.client()?;
     let mut opened = open(if file == "-" { "/dev/stdin" } else { file })?;
     let refused = |e: String| format!("Error restoring snapshot: {e}");
+    let report;
     if opened.metadata().is_ok_and(|found| found.is_file()) {
-        check(file, &opened, &mut |_| ()).map_err(refused)?;
+        (.., report) = check(file, &opened, &mut |_| ()).map_err(refused)?;
     } else {
         // A pipe can be read only once. The copy stays in memory, since a backup that is piped is often kept off disks.
         let copy = memfd_create("snapshot", MemfdFlags::CLOEXEC).map_err(|e| refused(format!("{file}: {e}")))?;
         let mut pipe = CopyingReader { from: opened.take(MAX_PIPED_BYTES), copy: copy.into() };
-        check(file, &mut pipe, &mut |_| ()).map_err(refused)?;
+        (.., report) = check(file, &mut pipe, &mut |_| ()).map_err(refused)?;
         opened = pipe.copy;
     }
+    report.check().map_err(refused)?;
     // Upload the handle that was verified, even if the path has been replaced since.
     let body = opened.seek(SeekFrom::Start(0)).and_then(|_| FileBody::of_rest(opened));
     let body = body.map_err(|e| format!("Error reading snapshot: {file}: {e}"))?;
     let query = QueryParams::default().with_some("dc", call.args.value("datacenter"));
     client.upload("/v1/snapshot", query, body).map_err(|e| format!("Error restoring snapshot: {e}"))?;
-    Ok(Report::line("Restored snapshot"))
+    let left_out = report.texts(ImportAction::LeftOut).map(|rows| format!("\nLeft out: {}", visible(&rows)));
+    Ok(Report::line(format_args!("Restored snapshot{}", left_out.collect::<String>())))
 }
 
 /// Writes all that is read to `copy`.

@@ -5,15 +5,20 @@ use crate::cli::args::{FlagSpec, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::{Client, QueryParams, unexpected};
 use crate::cli::report::{CommandResult, Report};
+use crate::logic::consul::{export, only_in_muster};
 use crate::model::Index;
+use crate::state::StateRows;
+use crate::state::archive::{ArchiveReader, Meta, write_encoded};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-pub(super) const FLAGS: &[FlagSpec] =
-    &[value("append-filename", "list", "Add these to the file's name, before its extension: version, dc, node, status (comma-separated).")];
+pub(super) const FLAGS: &[FlagSpec] = &[
+    value("append-filename", "list", "Add these to the file's name, before its extension: version, dc, node, status (comma-separated)."),
+    value("format", "name", "The archive's format: muster, or consul for one that Consul restores.").or("muster"),
+];
 
 /// What `-append-filename` can add, in the order in which it does.
 const NAME_PARTS: [&str; 4] = ["version", "dc", "node", "status"];
@@ -22,16 +27,50 @@ const NAME_PARTS: [&str; 4] = ["version", "dc", "node", "status"];
 /// power loss.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let given = call.args.only_word("FILE")?;
+    let is_for_consul = match call.args.value("format") {
+        None | Some("muster") => false,
+        Some("consul") => true,
+        Some(other) => return Err(format!("invalid value {other:?} for flag -format: must be muster or consul")),
+    };
     let client = call.client()?;
     let file = &with_name_parts(call, &client, given)?;
     let beside = format!("{file}.unverified");
     let fetched = fetch(&client, QueryParams::default().with_server_flags(&call.args), &beside);
+    let mut lost = Vec::new();
     let placed = fetched.and_then(|index| {
+        if is_for_consul {
+            lost = convert(&beside, &datacenter(call, &client)?).map_err(|e| format!("Error converting snapshot: {e}"))?;
+        }
         let placed = fs::rename(&beside, file).and_then(|()| settle(file));
         placed.map(|()| index).map_err(|e| format!("Error renaming {beside} to {file}: {e}"))
     });
     let index = placed.inspect_err(|_| drop(fs::remove_file(&beside)))?;
-    Ok(Report::line(format_args!("Saved and verified snapshot to index {index}")))
+    let lost = lost.iter().map(|line| format!("\nOnly in Muster: {line}"));
+    Ok(Report::line(format_args!("Saved and verified snapshot to index {index}{}", lost.collect::<String>())))
+}
+
+fn datacenter(call: &Invocation<'_>, client: &Client<'_>) -> Result<String, String> {
+    if let Some(name) = call.args.value("datacenter").filter(|name| !name.is_empty()) {
+        return Ok(name.to_owned());
+    }
+    let agent: Value = client.json("/v1/agent/self", QueryParams::default()).map_err(|e| format!("Error querying the agent: {e}"))?;
+    Ok(agent["Config"]["Datacenter"].as_str().unwrap_or_default().to_owned())
+}
+
+/// Rewrites an archive in Consul's format, and returns what that cannot hold.
+fn convert(file: &str, datacenter: &str) -> Result<Vec<String>, String> {
+    let reader = ArchiveReader::open(open(file)?).map_err(|e| e.to_string())?;
+    if reader.meta().is_consul() {
+        return Ok(Vec::new());
+    }
+    let meta = Meta { size: 0, format: String::new(), ..reader.meta().clone() };
+    let state = reader.load().map_err(|e| e.to_string())?;
+    let rows = StateRows { index: meta.index, ..state.rows() };
+    create(file)
+        .and_then(|out| write_encoded(&out, export(rows, datacenter), meta).and_then(|_| out.sync_all()))
+        .map_err(|e| format!("{file}: {e}"))?;
+    check(file, &open(file)?, &mut |_| ())?;
+    Ok(only_in_muster(&state))
 }
 
 /// `file` with the parts that `-append-filename` asks for.
@@ -68,7 +107,7 @@ fn fetch(client: &Client<'_>, query: QueryParams, beside: &str) -> Result<Index,
         return Err(wrong(unexpected(&answer)));
     }
     out.sync_all().map_err(|e| wrong(format!("{beside}: {e}")))?;
-    let (meta, _) = check(beside, &open(beside)?, &mut |_| ()).map_err(|e| format!("Error verifying snapshot file: {e}"))?;
+    let (meta, ..) = check(beside, &open(beside)?, &mut |_| ()).map_err(|e| format!("Error verifying snapshot file: {e}"))?;
     Ok(meta.index)
 }
 

@@ -73,6 +73,7 @@ pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Res
         | Command::Expire(_)
         | Command::Locate(_)
         | Command::Identity(_)
+        | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
         | Command::Acl(AclCommand::Initialize(_) | AclCommand::Replicate(_) | AclCommand::DeleteExpired) => servers_only(rights),

@@ -2,6 +2,7 @@
 
 mod auth;
 mod command;
+mod import;
 mod links;
 mod named;
 mod replication;

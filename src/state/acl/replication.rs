@@ -98,7 +98,8 @@ impl AclRow {
         }
     }
 
-    fn version(&self) -> AclVersion {
+    /// Its hash and indexes.
+    pub fn version(&self) -> AclVersion {
         match self {
             AclRow::Token(row) => row.version,
             AclRow::Policy(row) => row.version,
@@ -198,7 +199,13 @@ impl AclTables {
         Ok(Reply::Done)
     }
 
-    fn take_over(&mut self, index: Index, rows: &BTreeMap<AclRowId, &AclRow>, deleted: Option<&[AclRowId]>, touched: &mut Touched) {
+    pub(super) fn take_over(
+        &mut self,
+        index: Index,
+        rows: &BTreeMap<AclRowId, &AclRow>,
+        deleted: Option<&[AclRowId]>,
+        touched: &mut Touched,
+    ) {
         let deleted = deleted.map_or_else(|| self.global_rows().map(|row| row.id()).collect(), <[AclRowId]>::to_vec);
         for id in deleted {
             if !rows.contains_key(&id) && self.global_row(id).is_some() {
@@ -228,7 +235,7 @@ impl AclTables {
     }
 
     /// Marks the table as changed even if the row did not exist.
-    fn remove_row(&mut self, index: Index, id: AclRowId, touched: &mut Touched) {
+    pub(super) fn remove_row(&mut self, index: Index, id: AclRowId, touched: &mut Touched) {
         let (_, table_index, topic) = match id {
             AclRowId::Token(id) => (self.take_token(id).is_some(), &mut self.marks.tokens, Topic::Token(id)),
             AclRowId::Policy(id) => (self.policies.take(id), &mut self.policies.index, Topic::Table(Table::AclPolicies)),

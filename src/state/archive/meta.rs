@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Archive version, in Consul's numbering.
 const VERSION: u32 = 1;
-/// Distinguishes our state encoding from Consul's, which cannot be read. Followed by the newest section version used.
+/// Distinguishes our state encoding from Consul's. Followed by the newest section version used.
 const FORMAT: &str = "muster-state-";
 /// Padded size of the document: its length must not depend on its content.
 const ROOM: usize = 1024;
@@ -25,8 +25,8 @@ pub struct Meta {
     pub term: u64,
     /// Bytes of the state, as stored in a log.
     pub size: u64,
-    /// The encoding of the state.
-    #[serde(default)]
+    /// The encoding of the state; empty for Consul's.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub format: String,
     /// The release that wrote it.
     #[serde(default)]
@@ -46,6 +46,11 @@ impl Meta {
             format: format_of(FormatLevel::FIRST),
             product: format!("muster {}", crate::VERSION),
         }
+    }
+
+    /// Whether the state is in Consul's encoding.
+    pub fn is_consul(&self) -> bool {
+        self.format.is_empty()
     }
 
     /// Records that the state contains data that needs `level`.
@@ -70,8 +75,8 @@ impl Meta {
     /// Parses a document, ours or Consul's.
     pub(super) fn parse(document: &[u8]) -> Result<Meta, String> {
         let meta: Meta = serde_json::from_slice(document).map_err(|e| e.to_string())?;
-        if meta.format.is_empty() {
-            return Err("its state is in the encoding of another product, most likely Consul, which cannot be restored here".to_owned());
+        if meta.is_consul() {
+            return if meta.version == VERSION { Ok(meta) } else { Err(format!("Version is {}, and must be {VERSION}", meta.version)) };
         }
         if known(&meta.format).is_none() || meta.version != VERSION {
             let newest = format_of(FormatLevel::NEWEST);

@@ -11,10 +11,11 @@ mod seal;
 pub(crate) mod ustar;
 mod write;
 
+pub(crate) use super::snapshot::needs as section_needs;
 pub use super::snapshot::tally::{TableSize, Tally};
 pub use meta::Meta;
 pub use read::{ArchiveError, ArchiveReader};
-pub use write::write;
+pub use write::{write, write_encoded};
 
 #[cfg(doc)]
 use super::State;

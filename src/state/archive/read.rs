@@ -3,6 +3,8 @@
 use super::seal::Sealed;
 use super::write::hex;
 use super::{MAX_STATE_BYTES, META, Meta, STATE, SUMS, ustar};
+use crate::state::State;
+use crate::state::snapshot::{Loader, SnapshotOrigin};
 use flate2::read::MultiGzDecoder;
 use ring::digest::{Context, SHA256, digest};
 use std::io::{self, Read};
@@ -79,6 +81,18 @@ impl<R: Read> ArchiveReader<R> {
         Ok(Some(piece))
     }
 
+    /// Loads a state in Muster's encoding.
+    ///
+    /// # Errors
+    /// If the archive is corrupt.
+    pub fn load(mut self) -> Result<State, ArchiveError> {
+        let mut loader = Ok(Loader::new(SnapshotOrigin::Archive));
+        while let Some(piece) = self.piece(1 << 20)? {
+            loader = loader.and_then(|mut loader| loader.take(&piece).map(|()| loader));
+        }
+        loader.and_then(Loader::finish).map_err(|error| ArchiveError::Shape(error.to_string()))
+    }
+
     fn check_end(&mut self) -> Result<(), ArchiveError> {
         skip(&mut self.plain, ustar::padding(self.meta.size))?;
         let sums = text(&mut self.plain, SUMS)?;
@@ -95,7 +109,7 @@ impl<R: Read> ArchiveReader<R> {
         if trailer.len() < 2 * ustar::BLOCK || trailer.len() as u64 > MAX_TRAILER_BYTES || trailer.iter().any(|byte| *byte != 0) {
             return Err(ArchiveError::Shape(format!("{SUMS} is not the last file, or its end is missing")));
         }
-        if !self.plain.get_ref().holds() {
+        if !self.meta.is_consul() && !self.plain.get_ref().holds() {
             return Err(ArchiveError::Seal);
         }
         Ok(())

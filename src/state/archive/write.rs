@@ -17,15 +17,25 @@ const BUFFER: usize = 1 << 20;
 ///
 /// # Errors
 /// I/O errors from `out`.
-pub fn write<W: Write + Seek>(out: W, state: &State, mut meta: Meta) -> io::Result<(Meta, u64)> {
+pub fn write<W: Write + Seek>(out: W, state: &State, meta: Meta) -> io::Result<(Meta, u64)> {
+    write_encoded(out, state.archived(), meta)
+}
+
+/// Like [`write()`], for a state that is already in the encoding that `meta` names.
+///
+/// # Errors
+/// I/O errors from `out`.
+pub fn write_encoded<W: Write + Seek>(out: W, sections: impl Iterator<Item = Vec<u8>>, mut meta: Meta) -> io::Result<(Meta, u64)> {
     let mut out = BufWriter::with_capacity(BUFFER, out);
     let place = front(&meta)?;
     out.write_all(&place)?;
     let mut packer = GzEncoder::new(SumWriter::new(&mut out), Compression::fast());
     let mut sum = Context::new(&SHA256);
-    for section in state.archived() {
+    for section in sections {
         meta.size += section.len() as u64;
-        meta.holds(needs(&section));
+        if !meta.is_consul() {
+            meta.holds(needs(&section));
+        }
         sum.update(&section);
         packer.write_all(&section)?;
     }

@@ -62,6 +62,11 @@ impl PartialEq for PreparedQuery {
 }
 
 impl PreparedQuery {
+    /// A row from another cluster. Its template is compiled when a table loads it.
+    pub fn imported(id: String, spec: QuerySpec, [create_index, modify_index]: [Index; 2]) -> PreparedQuery {
+        PreparedQuery { id, spec, create_index, modify_index, regexp: None }
+    }
+
     /// Renders a template for the requested name. A plain query is returned unchanged.
     ///
     /// # Errors

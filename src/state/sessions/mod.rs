@@ -72,7 +72,7 @@ pub struct SessionSpec {
 
 impl SessionSpec {
     /// All checks that the session depends on, deduplicated.
-    fn checks(&self) -> BTreeSet<&str> {
+    pub fn checks(&self) -> BTreeSet<&str> {
         self.node_checks.iter().map(String::as_str).chain(self.service_checks.iter().map(|check| check.id.as_str())).collect()
     }
 

@@ -211,6 +211,7 @@ impl Naive {
             | Command::Query(_)
             | Command::Ordered { .. }
             | Command::Identity(_)
+            | Command::Migration(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
             | Command::Acl(_)

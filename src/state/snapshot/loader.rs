@@ -67,6 +67,7 @@ impl Loader {
                 | SnapshotSection::CheckHistories(_)
                 | SnapshotSection::TreeTombstones(_)
                 | SnapshotSection::Identity(..)
+                | SnapshotSection::Migration(_)
                 | SnapshotSection::Cluster(_)
                 | SnapshotSection::AclReplication(_)
                     if self.origin == SnapshotOrigin::Archive =>

@@ -59,6 +59,7 @@ impl Tally {
                 | SnapshotSection::CoordinateMark(_)
                 | SnapshotSection::Lineage(_)
                 | SnapshotSection::Identity(..)
+                | SnapshotSection::Migration(_)
                 | SnapshotSection::Cluster(_)
                 | SnapshotSection::AclReplication(_)
                 | SnapshotSection::Format(_) => ("Index", 1),

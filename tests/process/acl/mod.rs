@@ -3,11 +3,13 @@
 mod agents;
 mod auto_encrypt;
 mod commands;
+mod consul_samples;
 mod health_history;
 mod hiding;
 mod locks;
 pub(super) mod logins;
 mod member_events;
+mod migrate;
 mod routes;
 mod secure;
 mod turning_on;

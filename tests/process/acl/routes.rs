@@ -52,6 +52,7 @@ fn prepare(agent: &Agent, method: &str, path: &str) -> (String, Value) {
         "coordinate/update" => with(coordinate()),
         "health/state/" => at("any"),
         "lock/verify" => (format!("?token={UNUSED_ID}.1.1.YQ"), Value::Null),
+        "operator/migration/" => at("abort"),
         "operator/raft/peer" => (format!("?id={UNUSED_ID}"), Value::Null),
         "txn" => with(json!([{"KV": {"Verb": "set", "Key": "x"}}])),
         "acl/why" => (format!("?permission=key:read&accessor={}", agent.token("").accessor), Value::Null),

@@ -40,6 +40,7 @@ pub(super) fn allows(may: &Permissions, model: &StateModel, command: &Command) -
         | Command::Locate(_)
         | Command::Ordered { .. }
         | Command::Identity(_)
+        | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_) => false,
     }

@@ -75,6 +75,7 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
         | Command::Locate(_)
         | Command::Restore(_)
         | Command::Identity(_)
+        | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_) => true,
         _ => false,

@@ -135,6 +135,11 @@ fn is_of_locks(command: &Command) -> bool {
         Command::Fenced { .. } | Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. }) => true,
         Command::Kv(_) | Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } => false,
         Command::Locate(_) | Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Query(_) | Command::Restore(_) => false,
-        Command::Identity(_) | Command::RaiseFormat(_) | Command::NameCluster(_) | Command::Acl(_) | Command::Sequence { .. } => false,
+        Command::Identity(_)
+        | Command::Migration(_)
+        | Command::RaiseFormat(_)
+        | Command::NameCluster(_)
+        | Command::Acl(_)
+        | Command::Sequence { .. } => false,
     }
 }

@@ -290,7 +290,7 @@ impl StateModel {
             Command::Locate(located) => located.iter().for_each(|one| self.locate(one)),
             Command::Query(command) => self.change_query(index, command),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
-            Command::Nothing | Command::Identity(_) | Command::RaiseFormat(_) | Command::NameCluster(_) => {}
+            Command::Nothing | Command::Identity(_) | Command::Migration(_) | Command::RaiseFormat(_) | Command::NameCluster(_) => {}
         }
         None
     }

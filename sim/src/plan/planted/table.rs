@@ -116,6 +116,10 @@ pub const ALL: &[Planted] = &[
     planted("taken-name", "replaced", &["J3-living-keep-their-names"], 100)
         .about("an agent that gossip rejected takes a member's name in the catalog"),
     planted("unsynced-keyring", "new-keys", &["G8-new-keys-part-nobody"], 100).about("the keyring's directory is not synced"),
+    planted("early-bridge-removal", "migrate", &["V1-instances-stay"], 20)
+        .about("a moving host's services are kept only until its old agent is gone"),
+    planted("switch-without-fence", "migrate", &["K1-linearizable"], 20).about("the old cluster accepts writes after its snapshot"),
+    planted("forwarding-during-switch", "migrate", &["K1-linearizable"], 100).about("writes are forwarded while the snapshot is staged"),
     planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),
     planted("unsaved-enrollment", "secure", &["I2-single-use"], 100)
         .about("the first server records the use of a join token only in memory"),

@@ -32,6 +32,8 @@ const UNREACHED: &[&str] = &[
     // They need agents that were started with -secure, as in the scenario `secure`.
     "Command::Identity",
     "Query::Trust",
+    // It needs a second cluster, as in the scenario `migrate`.
+    "Command::Migration",
 ];
 
 fn short_name<T>() -> &'static str {

@@ -21,6 +21,7 @@ use crate::api::event::GossipAnswers;
 use crate::api::identity::{IdentityOperation, IdentityOutcome};
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
+use crate::api::migration::{MigrationOperation, MigrationStatus};
 use crate::api::monitor::{Level, Monitor};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth};
 use crate::api::proxy::ProxyStatus;
@@ -154,6 +155,18 @@ impl<R: Runtime> Backend for Agent<R> {
     ) -> Result<IdentityOutcome, RequestError> {
         match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Identity(operation)).await? {
             AgentResponse::Identity(outcome) => Ok(outcome),
+            other => Err(unlike(&other)),
+        }
+    }
+
+    async fn manage_migration(
+        &self,
+        requester: &Requester,
+        operation: MigrationOperation,
+        dc: Option<String>,
+    ) -> Result<MigrationStatus, RequestError> {
+        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Migration(operation)).await? {
+            AgentResponse::Migration(status) => Ok(*status),
             other => Err(unlike(&other)),
         }
     }

@@ -7,6 +7,7 @@ mod restore;
 mod save;
 mod temporary_files;
 
+pub(crate) use restore::restore_pieces;
 pub(crate) use temporary_files::TemporaryFiles;
 
 use crate::agent::cluster::requests::Router;

@@ -3,10 +3,11 @@
 use super::SnapshotArchives;
 use super::temporary_files::{FileCursor, TemporaryFile};
 use crate::agent::wire::Refusal;
+use crate::logic::consul::{ImportAction, import_archive};
 use crate::model::simulation::{bound, reached};
-use crate::model::{Index, Requester};
+use crate::model::{FormatLevel, Index, Requester};
 use crate::runtime::Runtime;
-use crate::state::archive::{ArchiveError, ArchiveReader, Meta};
+use crate::state::archive::{ArchiveError, ArchiveReader, Meta, section_needs};
 use crate::state::{Command, RestoreCommand};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -22,6 +23,13 @@ const BUFFER: usize = 256 * 1024;
 
 type RestoreReader<R> = ArchiveReader<BufReader<FileCursor<<R as Runtime>::Disk>>>;
 
+/// The verified state that a restore sends.
+enum RestoreSource<R: Runtime> {
+    Archive(Box<RestoreReader<R>>),
+    /// Consul's, in Muster's encoding. Servers never see another.
+    Converted(std::vec::IntoIter<Vec<u8>>),
+}
+
 impl<R: Runtime> SnapshotArchives<R> {
     /// Replaces the cluster's state with the archive's, atomically on all servers.
     pub(crate) async fn restore_snapshot(
@@ -32,13 +40,14 @@ impl<R: Runtime> SnapshotArchives<R> {
     ) -> Result<(), Refusal> {
         let temp_file = self.temp_files.create::<R>().map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
         take_in(&temp_file, body).await?;
-        let meta = check::<R>(temp_file.clone()).await?;
+        let datacenter = dc.unwrap_or(self.router.config().datacenter.as_str()).to_owned();
+        let (meta, needed, source) = check::<R>(temp_file, datacenter).await?;
         let there = self
             .router
             .federation()
             .other_datacenter(dc)
             .and_then(|name| self.router.federation().links().routes().choose(R::now(), name, |_| true).ok());
-        let (needed, in_force) = (meta.needs(), there.map_or(self.router.format_in_force(), |server| server.format));
+        let in_force = there.map_or(self.router.format_in_force(), |server| server.format);
         if needed > in_force {
             let why = format!(
                 "the snapshot needs format level {needed}, and not every server reads more than {in_force}: upgrade all servers first"
@@ -47,7 +56,7 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
         let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
-        match self.send_state(dc, requester, temp_file, restore, meta.size).await {
+        match self.send_state(dc, requester, source, restore, meta.size).await {
             Ok(index) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 Ok(())
@@ -64,16 +73,20 @@ impl<R: Runtime> SnapshotArchives<R> {
         &self,
         dc: Option<&str>,
         requester: &Requester,
-        temp_file: Arc<TemporaryFile<R::Disk>>,
+        mut source: RestoreSource<R>,
         restore: u128,
         bytes: u64,
     ) -> Result<Index, Refusal> {
         self.restore_step(dc, requester, RestoreCommand::Begin { restore, bytes }).await?;
-        let mut reader = begin::<R>(temp_file).await?;
         let mut offset = 0;
         loop {
-            let (next, piece) = turn::<R>(reader).await?;
-            reader = next;
+            let piece;
+            (piece, source) = match source {
+                RestoreSource::Archive(reader) => {
+                    turn::<R>(*reader).await.map(|(next, piece)| (piece, RestoreSource::Archive(next.into())))?
+                }
+                RestoreSource::Converted(mut pieces) => (pieces.next(), RestoreSource::Converted(pieces)),
+            };
             let Some(piece) = piece else { break };
             let length = piece.len() as u64;
             self.restore_step(dc, requester, RestoreCommand::Piece { restore, offset, bytes: piece.into() }).await?;
@@ -116,15 +129,44 @@ async fn take_in<D: crate::runtime::Disk>(
 }
 
 /// Verifies the whole archive, so that a corrupt one never starts a restore.
-async fn check<R: Runtime>(temp_file: Arc<TemporaryFile<R::Disk>>) -> Result<Meta, Refusal> {
-    let mut reader = begin::<R>(temp_file).await?;
+async fn check<R: Runtime>(
+    temp_file: Arc<TemporaryFile<R::Disk>>,
+    datacenter: String,
+) -> Result<(Meta, FormatLevel, RestoreSource<R>), Refusal> {
+    let mut reader = begin::<R>(temp_file.clone()).await?;
+    let meta = reader.meta().clone();
+    if meta.is_consul() {
+        let converted = R::spawn_blocking(move || {
+            let snapshot = import_archive(reader).map_err(|error| error.to_string())?;
+            snapshot.check(&datacenter)?;
+            snapshot.report.texts(ImportAction::LeftOut).for_each(|rows| tracing::warn!(rows, "left out of Consul's snapshot"));
+            snapshot.rows.encode()
+        });
+        let sections =
+            converted.await.map_err(|e| lost(&e))?.map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")))?;
+        let needed = sections.iter().map(|section| section_needs(section)).max().unwrap_or_default();
+        let size = sections.iter().map(|section| section.len() as u64).sum();
+        return Ok((Meta { size, ..meta }, needed, RestoreSource::Converted(restore_pieces(sections).into_iter())));
+    }
     loop {
         let (next, piece) = turn::<R>(reader).await?;
         reader = next;
         if piece.is_none() {
-            return Ok(reader.meta().clone());
+            return Ok((meta.clone(), meta.needs(), RestoreSource::Archive(begin::<R>(temp_file).await?.into())));
         }
     }
+}
+
+/// Cuts encoded sections into the pieces of a restore.
+pub(crate) fn restore_pieces(sections: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    let (max, mut pieces) = (bound("restore-piece", PIECE, 1_024), Vec::<Vec<u8>>::new());
+    for section in sections {
+        let room = pieces.last().map_or(0, |last| max - last.len());
+        let (head, rest) = section.split_at(room.min(section.len()));
+        pieces.last_mut().into_iter().for_each(|last| last.extend_from_slice(head));
+        pieces.extend(rest.chunks(max).map(<[u8]>::to_vec));
+    }
+    pieces
 }
 
 async fn begin<R: Runtime>(temp_file: Arc<TemporaryFile<R::Disk>>) -> Result<RestoreReader<R>, Refusal> {

@@ -5,6 +5,7 @@ use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
 use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
 use crate::agent::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
 use crate::api::read::{ReadMode, ReadOptions};
+use crate::logic::migration::writes::NO_SNAPSHOTS;
 use crate::logic::query::Query;
 use crate::model::Requester;
 use crate::raft::View;
@@ -84,6 +85,9 @@ impl<R: Runtime> SnapshotArchives<R> {
         let no_file = |e: std::io::Error| Refusal::Full(format!("cannot save a snapshot: {e}"));
         let temp_file = self.temp_files.create::<R>().map_err(no_file)?;
         let (view, known_leader, last_contact) = self.view_to_save(mode).await?;
+        if view.state.is_following() {
+            return Err(Refusal::Refused(NO_SNAPSHOTS.to_owned()));
+        }
         let (index, at) = (view.state.last_change(), FileCursor::start(temp_file.clone()));
         let term = self.router.raft().map_or(0, |raft| raft.leadership().term);
         let meta = Meta::new(index, term, R::wall().as_unix_nanos() / 1_000_000);

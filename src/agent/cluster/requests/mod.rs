@@ -19,6 +19,7 @@ pub(crate) use route::RouteTarget;
 use crate::agent::cluster::access::{AccessControl, ClusterAcl};
 use crate::agent::cluster::federation::{Federation, FederationState};
 use crate::agent::cluster::leader::LeaderState;
+use crate::agent::cluster::migration::MigratorSlot;
 use crate::agent::support::directory::Directory;
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::support::lifecycle::Lifecycle;
@@ -87,6 +88,7 @@ pub(crate) struct Router<R: Runtime> {
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
     federation: FederationState<R>,
+    migrator: MigratorSlot<R>,
     meters: AgentMeters,
     budget: Mutex<rpc_rate::RpcBudget>,
 }
@@ -102,6 +104,7 @@ impl<R: Runtime> Router<R> {
     ) -> Router<R> {
         Router {
             federation: FederationState::new(rpc_pool.clone(), config.rpc_hold_timeout),
+            migrator: MigratorSlot::default(),
             meters: AgentMeters::default(),
             budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
             config,
@@ -132,6 +135,10 @@ impl<R: Runtime> Router<R> {
 
     pub fn federation(&self) -> Federation<'_, R> {
         self.federation.with(self)
+    }
+
+    pub fn migrator(&self) -> &MigratorSlot<R> {
+        &self.migrator
     }
 
     pub fn config(&self) -> &Config {

@@ -54,7 +54,7 @@ impl<R: Runtime> Router<R> {
         loop {
             let (options, sent) = (resumed.as_deref().unwrap_or(first), R::now());
             // Decided per attempt, because an election may have changed the leader.
-            let step = match (self.read_source(options.mode), self.raft()) {
+            let step = match (self.read_source(query, options.mode), self.raft()) {
                 (ReadSource::OwnState { last_contact }, Some(raft)) => match self.detours.via().filter(|_| options.min_index > 0) {
                     None => self.read_stale(raft, query, options, last_contact).await,
                     Some(via) => Box::pin(self.wait_by_detour(via, query, options, &hold)).await,
@@ -97,8 +97,9 @@ impl<R: Runtime> Router<R> {
         if self.raft().is_some() { ReaderRole::Server } else { ReaderRole::Client }
     }
 
-    fn read_source(&self, mode: ReadMode) -> ReadSource {
+    fn read_source(&self, query: &Query, mode: ReadMode) -> ReadSource {
         let last_contact = match mode {
+            ReadMode::Stale { .. } if self.raft().is_some_and(|raft| is_consuls(query, &raft.view())) => return ReadSource::LeaderInstead,
             ReadMode::Stale { .. } => self.raft().and_then(Raft::last_contact),
             // On a leader this means computing the last quorum contact, which default reads do not need.
             ReadMode::Default | ReadMode::Consistent => None,
@@ -177,6 +178,10 @@ impl<R: Runtime> Router<R> {
         };
         // A partitioned leader never gets its quorum. Once it notices, the retry finds the new leader.
         match raft.read_view_within(self.config().rpc_hold_timeout, consistency).await {
+            Ok(Ok(view)) if is_consuls(query, &view) => {
+                drop(view);
+                self.forward_read(query, options).await
+            }
             Ok(Ok(view)) => match self.answer_or_wait(raft, view, ViewProof::OfLeader, query, options).await {
                 Ok(answer) => {
                     AttemptEnd::Done(Ok(Answered { answer, known_leader: true, last_contact: Duration::ZERO, mode: options.mode }))
@@ -254,6 +259,9 @@ impl<R: Runtime> Router<R> {
         let (mut wait, mut is_over, mut registered, mut planted_rows) = (Wait::new(options.min_index), false, None, None);
         let mut _held_list = None;
         loop {
+            if is_consuls(query, &view) {
+                return Err(Refusal::NotLeader(None));
+            }
             {
                 let mut answer;
                 (answer, _held_list) = self.answer_as(requester, query, &view, ReadPurpose::Watching).await?;
@@ -324,6 +332,11 @@ impl<R: Runtime> Router<R> {
             Relay::Server => hold.left::<R>() + SLACK,
         }
     }
+}
+
+/// Whether a migration sends `query` to Consul.
+fn is_consuls(query: &Query, view: &View) -> bool {
+    view.state.is_following() && crate::logic::migration::reads::request(query).is_some()
 }
 
 fn answered(asked: AttemptEnd<AgentResponse>) -> AttemptEnd<Answered> {

@@ -55,6 +55,7 @@ impl<R: Runtime> Router<R> {
     async fn renew_here(&self, requester: &Requester, raft: &Raft<R>, timer: &Timer) -> AttemptEnd<RenewalResult> {
         let term = raft.leadership().term;
         match raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await {
+            Ok(Ok(view)) if view.state.is_following() => self.forward_renewal(requester, timer).await,
             Ok(Ok(view)) => {
                 if let Err(refusal) = self.cluster_acl().look_up(requester).await {
                     return AttemptEnd::refused(refusal);

@@ -8,6 +8,7 @@ use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
 use crate::config::IdentityMode;
 use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
+use crate::logic::migration::writes::is_forwarded;
 use crate::model::simulation::if_planted;
 use crate::model::{FormatLevel, Index, Requester};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
@@ -28,6 +29,9 @@ impl<R: Runtime> Router<R> {
             let step = match self.route_to_leader(relay)? {
                 // All servers have announced the level, so a new cluster's leader is about to raise it.
                 RouteTarget::Here(_) if self.awaits_format(command.needs(), &hold) => AttemptEnd::Again,
+                RouteTarget::Here(raft) if is_forwarded(&command, &raft.view().state) => {
+                    self.forward_write(requester, &command, &hold).await
+                }
                 RouteTarget::Here(raft) if self.access().is_enabled() => {
                     Box::pin(self.write_if_allowed(raft, requester, command.clone(), &hold)).await
                 }

@@ -37,7 +37,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     })
 }
 
-fn is_on<B>(call: &RequestContext<'_, B>, name: &str) -> bool {
+pub(super) fn is_on<B>(call: &RequestContext<'_, B>, name: &str) -> bool {
     call.params.given(name).is_some_and(|value| !["false", "0"].contains(&value))
 }
 

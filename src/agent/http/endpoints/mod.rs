@@ -17,6 +17,7 @@ mod local;
 mod lock;
 mod member_tags;
 mod metrics;
+mod migration;
 mod operator;
 mod profile;
 mod proxy;
@@ -160,6 +161,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::Snapshot => snapshot::answer::<R, B>(call, body).await,
         Endpoint::Acl(one) => Box::pin(acl::answer::<R, B>(one, call, body)).await,
         Endpoint::Identity(one) => Box::pin(identity::answer::<R, B>(one, call, body)).await,
+        Endpoint::Migration => Box::pin(migration::answer::<R, B>(call, body)).await,
         Endpoint::Mesh => absent::mesh(),
         Endpoint::ConfigEntries => absent::config_entries(call),
         Endpoint::RaftConfiguration => operator::raft_configuration(call).await,

@@ -1,5 +1,6 @@
 //! `/v1/query`: prepared queries.
 
+use super::migration::created_id;
 use super::rows::{RowContext, unexpected_response};
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::reply::{self, HttpReply};
@@ -86,7 +87,8 @@ async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Inco
     drawn[..8].copy_from_slice(&R::random().to_le_bytes());
     drawn[8..].copy_from_slice(&R::random().to_le_bytes());
     let id = NodeId::from_random(drawn).to_string();
-    change(call, QueryCommand::Create { id: id.clone(), query: sent.spec }).await?;
+    let command = Command::Query(QueryCommand::Create { id: id.clone(), query: sent.spec });
+    let id = created_id(call.backend.write(call.requester, command, call.dc()).await?.1, id).map_err(ApiError::internal)?;
     Ok(reply::json(call.layout, &CreatedQuery { id }))
 }
 

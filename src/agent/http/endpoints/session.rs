@@ -1,5 +1,6 @@
 //! `/v1/session/`.
 
+use super::migration::created_id;
 use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;
@@ -44,8 +45,8 @@ async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Inco
     bytes.chunks_mut(8).for_each(|half| half.copy_from_slice(&R::random().to_le_bytes()));
     let id = SessionId::from_random(bytes);
     let (_, outcome) = call.backend.write(call.requester, Command::Session(SessionCommand::Create { id, spec }), call.dc()).await?;
-    outcome.settled().map_err(|why| ApiError::internal(format!("apply failed: {why}")))?;
-    Ok(reply::json(call.layout, &CreatedSession { id: id.to_string() }))
+    let id = created_id(outcome, id.to_string()).map_err(|why| ApiError::internal(format!("apply failed: {why}")))?;
+    Ok(reply::json(call.layout, &CreatedSession { id }))
 }
 
 async fn destroy<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {

@@ -7,6 +7,7 @@
 
 mod aliases;
 mod change;
+mod consul_files;
 mod containers;
 mod core;
 mod driver;
@@ -106,7 +107,7 @@ impl<R: Runtime> LocalAgent<R> {
     /// Loads the persisted registrations and the configured definitions. Nothing runs until the driver starts.
     pub async fn open(config: &Config, node_id: NodeId, disk: R::Disk, setting: ProbeSetting) -> Result<LocalAgent<R>, StartError> {
         records::create_directories(&disk).map_err(StartError::Registrations)?;
-        let known = records::read_all(&disk).map_err(StartError::Registrations)?;
+        let known = records::read_all::<R>(&disk, config.check_tuning.scripts).await.map_err(StartError::Registrations)?;
         let now = now::<R>();
         let settings = LocalSettings { has_acls: config.acl.enabled, ..LocalSettings::of(config.node_name.clone()) };
         let services = config.services.iter().cloned().map(change::complete).collect();

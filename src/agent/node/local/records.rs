@@ -1,7 +1,9 @@
 //! The files that persist registrations and check states across restarts.
 
+use super::consul_files::{is_consuls, take_up};
+use crate::config::ScriptChecks;
 use crate::logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
-use crate::runtime::{Disk, DiskFile, replace_file};
+use crate::runtime::{Disk, DiskFile, Runtime, replace_file};
 use futures_util::StreamExt;
 use futures_util::stream;
 use std::collections::BTreeMap;
@@ -15,16 +17,27 @@ const UNFINISHED: &str = ".tmp";
 
 /// Reads all records. An unreadable file is logged and left in place: one missing service is visible and can be fixed,
 /// but an agent that does not start takes down all services on its node.
-pub(super) fn read_all<D: Disk>(disk: &D) -> io::Result<Vec<StoredRecord>> {
+pub(super) async fn read_all<R: Runtime>(disk: &R::Disk, scripts: ScriptChecks) -> io::Result<Vec<StoredRecord>> {
+    let mut consuls = Vec::new();
+    let records = read_own(disk, &mut consuls)?;
+    if take_up::<R>(disk, consuls, scripts).await? { read_own(disk, &mut Vec::new()) } else { Ok(records) }
+}
+
+fn read_own<D: Disk>(disk: &D, consuls: &mut Vec<(RecordFile, Vec<u8>)>) -> io::Result<Vec<StoredRecord>> {
     let mut records = Vec::new();
     for folder in RecordFolder::ALL {
         for name in disk.list(folder.path())? {
             let path = format!("{}/{name}", folder.path());
+            let bytes = disk.read(&path)?;
+            if is_consuls(&name, &bytes) {
+                consuls.extend((!name.ends_with("tmp")).then_some((RecordFile { folder, name }, bytes)));
+                continue;
+            }
             if name.ends_with(UNFINISHED) {
                 disk.remove(&path)?;
                 continue;
             }
-            match StoredRecord::decode(&RecordFile { folder, name }, &disk.read(&path)?) {
+            match StoredRecord::decode(&RecordFile { folder, name }, &bytes) {
                 Ok(record) => records.push(record),
                 // States are written without fsync. A power loss may tear one, which only resets the check.
                 Err(error) if folder == RecordFolder::States => {
@@ -133,7 +146,7 @@ fn path_of(change: &FileChange) -> String {
     format!("{}/{}", file.folder.path(), file.name)
 }
 
-fn existing<D: Disk>(disk: &D, path: &str) -> io::Result<Option<Vec<u8>>> {
+pub(super) fn existing<D: Disk>(disk: &D, path: &str) -> io::Result<Option<Vec<u8>>> {
     match disk.read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

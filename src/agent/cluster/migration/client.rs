@@ -1,0 +1,210 @@
+//! The HTTP client for Consul's servers. It never retries a request that may have arrived.
+
+use crate::agent::checks::dial;
+use crate::config::TlsFiles;
+use crate::logic::migration::exchange::{ConsulRequest, ConsulResponse};
+use crate::model::{Instant, Secret, quote, without_credentials};
+use crate::runtime::{Runtime, timeout};
+use crate::state::migration::MigrationSource;
+use crate::tls::{MaybeTls, ReadFiles, ServerTrust, handshake_text, https_client};
+use bytes::Bytes;
+use http::uri::Authority;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use serde_json::Value;
+use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsConnector;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Consul holds a request for up to 7 s during an election.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time allowed for each byte of a request: 1 Mbit/s.
+const BYTE_TIME: Duration = Duration::from_micros(8);
+/// A write on a connection that the other end has dropped has an unknown outcome, so only fresh ones are reused.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Requests that do not block. Together with the blocking ones they stay below Consul's default limit of 200
+/// connections from one address.
+const MAX_IN_FLIGHT: usize = 32;
+const MAX_ADDRESSES: usize = 16;
+/// A snapshot is the largest response.
+const MAX_BODY_BYTES: usize = 2 << 30;
+
+type ConsulConnection = SendRequest<Full<Bytes>>;
+
+/// Why a request has no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConsulError {
+    #[error("cannot reach Consul at {0}")]
+    NotSent(String),
+    #[error("no response from Consul at {0}")]
+    Lost(String),
+}
+
+impl From<ConsulError> for String {
+    fn from(error: ConsulError) -> String {
+        error.to_string()
+    }
+}
+
+pub(crate) struct ConsulClient<R> {
+    pub(super) source: MigrationSource,
+    servers: Vec<(Authority, Option<Arc<ClientConfig>>)>,
+    /// The server in use, and its idle connections.
+    pool: Mutex<(usize, Vec<(Instant, ConsulConnection)>)>,
+    in_flight: Semaphore,
+    runtime: PhantomData<fn() -> R>,
+}
+
+impl<R: Runtime> ConsulClient<R> {
+    pub async fn new(source: MigrationSource) -> Result<ConsulClient<R>, String> {
+        if !(1..=MAX_ADDRESSES).contains(&source.addresses.len()) {
+            return Err(format!("{} addresses are given, and there must be 1 to {MAX_ADDRESSES}", source.addresses.len()));
+        }
+        let mut servers = Vec::new();
+        for address in &source.addresses {
+            let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
+            let authority = rest.trim_end_matches('/').parse::<Authority>().ok();
+            let authority = authority.filter(|at| at.port().is_some() && !rest.contains('@') && matches!(scheme, "http" | "https"));
+            let authority =
+                authority.ok_or_else(|| format!("the address {} must be [http[s]://]HOST:PORT", quote(&without_credentials(address))))?;
+            if scheme == "http" && (source.ca_cert.is_some() || source.client_cert.is_some() || source.server_name.is_some()) {
+                return Err(format!("the address {} must begin with https://, because TLS settings are given", quote(address)));
+            }
+            servers.push((authority, if scheme == "https" { Some(tls_config::<R>(&source).await?) } else { None }));
+        }
+        Ok(ConsulClient { source, servers, pool: Mutex::default(), in_flight: Semaphore::new(MAX_IN_FLIGHT), runtime: PhantomData })
+    }
+
+    /// Sends `request` with the mover's token.
+    pub async fn send(&self, request: &ConsulRequest, wait: Duration) -> Result<ConsulResponse, ConsulError> {
+        self.send_as(self.source.token.as_ref(), request, wait).await
+    }
+
+    /// The body of the mover's request, which must succeed and be complete.
+    pub async fn json(&self, request: ConsulRequest) -> Result<Value, String> {
+        let response = self.send(&request, Duration::ZERO).await?;
+        let json = if response.is_filtered { Err("ACLs have filtered the response".to_owned()) } else { response.json() };
+        json.map_err(|why| format!("{} /v1/{}: {why}", request.method, request.target.split('?').next().unwrap_or_default()))
+    }
+
+    /// `wait` is how long Consul may block.
+    pub async fn send_as(&self, token: Option<&Secret>, request: &ConsulRequest, wait: Duration) -> Result<ConsulResponse, ConsulError> {
+        let permit = timeout::<R, _>(CONNECT_TIMEOUT, self.in_flight.acquire_many(wait.is_zero().into())).await;
+        let _permit = permit.map_err(|_| ConsulError::NotSent(format!("present: {MAX_IN_FLIGHT} requests are in flight, the limit")))?;
+        let (server, mut connection) = self.connection().await.map_err(ConsulError::NotSent)?;
+        let at = &self.servers[server].0;
+        let head = http::Request::builder().method(request.method).uri(format!("/v1/{}", request.target)).header("host", at.as_str());
+        // Without a token, the server's default token would apply.
+        let head = head.header("x-consul-token", token.unwrap_or(Secret::anonymous()).reveal());
+        let Ok(built) = head.body(Full::new(request.body.clone())) else {
+            return Ok(ConsulResponse { status: 400, body: "the token or path is not valid in HTTP".into(), ..ConsulResponse::default() });
+        };
+        let limit = SILENCE_TIMEOUT + wait + wait / 16 + BYTE_TIME * request.body.len() as u32;
+        let response = match timeout::<R, _>(limit, connection.send_request(built)).await {
+            Ok(Ok(response)) => receive::<R>(response).await,
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err("timeout".to_owned()),
+        };
+        if !response.as_ref().is_ok_and(|response| response.status < 500) {
+            self.leave(server);
+        }
+        let response = response.map_err(|why| ConsulError::Lost(format!("{at}: {why}")))?;
+        let mut pool = self.pool.lock().expect("no panic while held");
+        if pool.0 == server && pool.1.len() < MAX_IN_FLIGHT {
+            pool.1.push((R::now(), connection));
+        }
+        Ok(response)
+    }
+
+    fn leave(&self, server: usize) {
+        let mut pool = self.pool.lock().expect("no panic while held");
+        if pool.0 == server {
+            *pool = ((server + 1) % self.servers.len(), Vec::new());
+        }
+    }
+
+    async fn connection(&self) -> Result<(usize, ConsulConnection), String> {
+        let (first, idle) = {
+            let mut pool = self.pool.lock().expect("no panic while held");
+            pool.1.retain(|(since, _)| R::now().since(*since) < IDLE_TIMEOUT);
+            (pool.0, pool.1.pop())
+        };
+        if let Some((_, mut connection)) = idle
+            && connection.ready().await.is_ok()
+        {
+            return Ok((first, connection));
+        }
+        let mut failures = Vec::new();
+        for server in (first..self.servers.len()).chain(0..first) {
+            match timeout::<R, _>(CONNECT_TIMEOUT, Box::pin(self.connect(server))).await.unwrap_or_else(|_| Err("timeout".to_owned())) {
+                Ok(connection) => return Ok((server, connection)),
+                Err(why) => failures.push(format!("{}: {why}", self.servers[server].0)),
+            }
+            self.leave(server);
+        }
+        Err(failures.join("; "))
+    }
+
+    async fn connect(&self, server: usize) -> Result<ConsulConnection, String> {
+        let (at, tls) = &self.servers[server];
+        let stream = dial::tcp::<R>(at.as_str()).await.map_err(|error| error.to_string())?;
+        let stream = match tls {
+            None => MaybeTls::Plain(stream),
+            Some(tls) => {
+                let name = self.source.server_name.as_deref().unwrap_or(at.host().trim_matches(['[', ']']));
+                let name = ServerName::try_from(name.to_owned()).map_err(|_| format!("{} is not a server's name", quote(name)))?;
+                MaybeTls::Tls(Box::new(
+                    TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| handshake_text(&error))?.into(),
+                ))
+            }
+        };
+        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        // It ends when the sender and its request are dropped.
+        drop(R::spawn(connection));
+        Ok(sender)
+    }
+}
+
+async fn receive<R: Runtime>(response: http::Response<Incoming>) -> Result<ConsulResponse, String> {
+    let ((head, mut incoming), mut body) = (response.into_parts(), Vec::new());
+    while let Some(frame) = timeout::<R, _>(SILENCE_TIMEOUT, incoming.frame()).await.map_err(|_| "timeout")? {
+        body.extend_from_slice(&frame.map_err(|error| error.to_string())?.into_data().unwrap_or_default());
+        if body.len() > MAX_BODY_BYTES {
+            return Err(format!("the response is longer than {MAX_BODY_BYTES} bytes, the limit"));
+        }
+    }
+    let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+    Ok(ConsulResponse {
+        status: head.status.as_u16(),
+        index: header("x-consul-index").and_then(|index| index.parse().ok()),
+        is_filtered: header("x-consul-results-filtered-by-acls") == Some("true"),
+        default_policy: header("x-consul-default-acl-policy").map(str::to_owned),
+        body: body.into(),
+    })
+}
+
+async fn tls_config<R: Runtime>(source: &MigrationSource) -> Result<Arc<ClientConfig>, String> {
+    let key = source.client_key.as_ref().map(|key| key.reveal().to_owned());
+    let contents = [("CACert", source.ca_cert.clone()), ("ClientCert", source.client_cert.clone()), ("ClientKey", key)];
+    let [ca_file, cert, key] = contents.each_ref().map(|(name, pem)| pem.as_ref().map(|_| PathBuf::from(name)));
+    if cert.is_some() != key.is_some() {
+        return Err("a client certificate and its key must be given together".to_owned());
+    }
+    let read: Box<ReadFiles> = Box::new(move |path| {
+        Ok(contents
+            .iter()
+            .filter(|(name, _)| Path::new(name) == path)
+            .filter_map(|(_, pem)| Some((path.to_owned(), pem.clone()?.into())))
+            .collect())
+    });
+    let files = TlsFiles { ca_file, identity: cert.zip(key), ..TlsFiles::default() };
+    https_client::<R>(&files, ServerTrust::Verified, &*read).await.map_err(|error| error.to_string())
+}

@@ -1,0 +1,136 @@
+//! A live migration from Consul. Only the leader takes part: other agents send it their usual RPCs.
+//!
+//! The phase is replicated, and everything else is derived from the two clusters, so a new leader just continues.
+
+mod admin;
+mod client;
+mod copies;
+mod copy_acls;
+mod forward;
+mod survey;
+mod switch;
+
+pub(crate) use client::ConsulClient;
+
+use crate::agent::cluster::leader::LeaderTerms;
+use crate::agent::cluster::requests::Router;
+use crate::agent::gossip::GossipPool;
+use crate::model::{Table, Topic};
+use crate::raft::{Consistency, Raft, View};
+use crate::runtime::{Runtime, sleep};
+use crate::state::Command;
+use crate::state::migration::{Migration, MigrationCommand, MigrationPhase, MigrationStep};
+use arc_swap::ArcSwapOption;
+use futures_util::FutureExt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+const GATE_PERMITS: u32 = 1 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// For a quorum to confirm this leader or commit a step.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The migration that this server leads, if any.
+pub(crate) type MigratorSlot<R> = ArcSwapOption<Migrator<R>>;
+
+/// A leader's side of a migration, for one term and one source.
+pub(crate) struct Migrator<R: Runtime> {
+    raft: Raft<R>,
+    lan: GossipPool<R>,
+    datacenter: String,
+    consul: ConsulClient<R>,
+    /// Each forwarded write holds a permit. The switch takes all, to let those writes end.
+    gate: Semaphore,
+    /// Blocking queries that wait at Consul.
+    watches: Semaphore,
+    copies: copies::CopyRounds,
+}
+
+/// Waits until this server's view has a migration that is `wanted`.
+async fn until<R: Runtime>(raft: &Raft<R>, wanted: impl Fn(&Migration) -> bool) -> Arc<Migration> {
+    loop {
+        let (index, migration) = {
+            let view = raft.view();
+            (view.index, view.state.migration().cloned())
+        };
+        if let Some(migration) = migration.filter(|migration| wanted(migration)) {
+            return migration;
+        }
+        if raft.changed(vec![Topic::Table(Table::Migration)], index).await.is_err() {
+            sleep::<R>(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// Commits `command` if this server is the leader. It is never forwarded, because another leader has plans of its own.
+async fn commit<R: Runtime>(raft: &Raft<R>, command: Command) -> Result<(), String> {
+    let proposed =
+        raft.commit_timeout(QUORUM_TIMEOUT, raft.propose(command)).await.map_err(|_| "no quorum acknowledged the step in time")?;
+    proposed.map_err(|error| error.to_string())?.1.settled().map(drop)
+}
+
+async fn commit_step<R: Runtime>(raft: &Raft<R>, epoch: u64, step: MigrationStep) -> Result<(), String> {
+    commit(raft, Command::Migration(Box::new(MigrationCommand { epoch, step }))).await
+}
+
+impl<R: Runtime> Router<R> {
+    /// Leads any migration while this server is the leader.
+    pub(crate) async fn lead_migrations(&self, raft: &Raft<R>, lan: &GossipPool<R>) {
+        let mut terms = LeaderTerms::of(raft);
+        while let Some(mut term) = terms.next().await {
+            let over = async {
+                while !term.is_over() {
+                    term.news().await;
+                }
+            };
+            let lead = async {
+                let migration = until(raft, |migration| migration.phase != MigrationPhase::Switched).await;
+                if let Err(error) = self.lead_migration(raft, lan, &migration).boxed().await {
+                    tracing::warn!(error, "migration: cannot continue; retrying");
+                    sleep::<R>(QUORUM_TIMEOUT).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = over => {}
+                () = lead => {}
+            }
+            self.migrator().store(None);
+        }
+    }
+
+    /// Returns when the source is replaced, or Consul no longer decides.
+    async fn lead_migration(&self, raft: &Raft<R>, lan: &GossipPool<R>, migration: &Migration) -> Result<(), String> {
+        if !migration.is_following() {
+            return switch::finish(raft, migration.epoch).await;
+        }
+        let migrator = Arc::new(Migrator {
+            raft: raft.clone(),
+            lan: lan.clone(),
+            datacenter: self.config().datacenter.to_string(),
+            consul: ConsulClient::new(migration.source.clone()).await?,
+            gate: Semaphore::new(GATE_PERMITS as usize),
+            watches: Semaphore::new(forward::MAX_WATCHES),
+            copies: copies::CopyRounds::default(),
+        });
+        self.migrator().store(Some(migrator.clone()));
+        tokio::select! {
+            biased;
+            _ = until(raft, |now| now.source != migration.source || !now.is_following()) => {}
+            () = migrator.run_switches().boxed() => {}
+            () = migrator.keep_copies(migration.has_acls).boxed() => {}
+        }
+        Ok(())
+    }
+}
+
+impl<R: Runtime> Migrator<R> {
+    /// A linearizable view in which Consul decides. A deposed leader gets none, so it stops changing Consul.
+    async fn current(&self) -> Result<(Arc<View>, Arc<Migration>), String> {
+        let view = self.raft.read_view_within(QUORUM_TIMEOUT, Consistency::Default).await.ok().and_then(Result::ok);
+        let view = view.ok_or("this server has lost its leadership")?;
+        let migration = view.state.migration().filter(|migration| migration.is_following()).cloned().ok_or("the switch is done")?;
+        Ok((view, migration))
+    }
+}

@@ -1,0 +1,68 @@
+//! Takes up the registrations in a data directory that a Consul agent has used.
+//!
+//! Consul's files are only read, so that it can start there again. Each is copied once, or a service that is
+//! deregistered later would return with the next start. It is copied again if Consul has run here meanwhile.
+
+use super::records;
+use crate::config::{ScriptChecks, runs_programs};
+use crate::logic::consul::{ConsulFile, is_member_file, read_agent_file};
+use crate::logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
+use crate::runtime::{Runtime, replace_file};
+use std::collections::BTreeMap;
+use std::io;
+
+/// For each file that was copied, a CRC-32 and the name of the copy.
+const TAKEN_FILE: &str = "consul-files.json";
+
+/// Consul's files are JSON, and Muster's begin with a version byte. Only Consul's may have long names.
+pub(super) fn is_consuls(name: &str, bytes: &[u8]) -> bool {
+    bytes.starts_with(b"{") || name.trim_end_matches(".tmp").len() > 32
+}
+
+/// Copies what is new among `files`, and removes the copies of files that Consul has deleted. Returns whether any
+/// record changed.
+pub(super) async fn take_up<R: Runtime>(disk: &R::Disk, files: Vec<(RecordFile, Vec<u8>)>, scripts: ScriptChecks) -> io::Result<bool> {
+    let invalid = |error| io::Error::other(format!("{TAKEN_FILE}: {error}: delete it to take up all of Consul's files again"));
+    let known = records::existing(disk, TAKEN_FILE)?.map(|bytes| serde_json::from_slice(&bytes).map_err(invalid)).transpose()?;
+    let mut gone: BTreeMap<String, (u32, String)> = known.unwrap_or_default();
+    let (mut taken, mut changes) = (BTreeMap::new(), Vec::new());
+    // Every run of Consul changes this file.
+    let members = records::existing(disk, "serf/local.snapshot")?.filter(|bytes| is_member_file(bytes));
+    let last_run = crc32fast::hash(&members.unwrap_or_default());
+    for (RecordFile { folder, name }, bytes) in files {
+        let (path, sum) = (format!("{}/{name}", folder.path()), crc32fast::hash(&bytes) ^ last_run);
+        taken.extend(gone.remove_entry(&path));
+        if taken.get(&path).is_some_and(|(known, _)| *known == sum) {
+            continue;
+        }
+        match read_agent_file(folder, &bytes, R::wall()).and_then(|file| file.map(|file| permitted(file, scripts)).transpose()) {
+            Ok(Some(record)) => {
+                taken.insert(path, (sum, record.file().name));
+                changes.push(FileChange::Write { file: record.file(), bytes: record.encode() });
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!(file = path, error, "skipping one of Consul's registrations"),
+        }
+    }
+    if changes.is_empty() && gone.is_empty() {
+        return Ok(false);
+    }
+    tracing::info!(files = changes.len(), "taking up Consul's services, checks and heartbeats");
+    let removals = gone.into_iter().filter_map(|(path, (_, name))| {
+        let folder = RecordFolder::ALL.into_iter().find(|folder| path.starts_with(folder.path()))?;
+        name.bytes().all(|byte| byte.is_ascii_hexdigit()).then_some(FileChange::Remove(RecordFile { folder, name }))
+    });
+    records::write(disk, &removals.chain(changes).collect::<Vec<_>>()).await?;
+    replace_file(disk, TAKEN_FILE, &serde_json::to_vec(&taken)?).await?;
+    Ok(true)
+}
+
+fn permitted(file: ConsulFile, scripts: ScriptChecks) -> Result<StoredRecord, String> {
+    let allows_script = scripts == ScriptChecks::All || scripts == ScriptChecks::Files && !file.is_remote;
+    match &file.record {
+        StoredRecord::Check { definition, .. } if runs_programs(&definition.probe) && !allows_script => {
+            Err(format!("check {:?} runs a script: set enable_script_checks, and restart", definition.id))
+        }
+        _ => Ok(file.record),
+    }
+}

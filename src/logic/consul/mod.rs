@@ -1,0 +1,21 @@
+//! Consul's stored formats: snapshots, and the files of a client agent.
+//!
+//! A row has nearly the same fields in a snapshot as in Consul's HTTP API. So `msgpack` converts between snapshot
+//! records and JSON, and one set of parsers and writers serves both snapshots and the live migration.
+
+pub(crate) mod acl;
+mod agent_files;
+pub(crate) mod catalog;
+mod export;
+mod import;
+mod msgpack;
+pub(crate) mod record;
+mod report;
+pub(crate) mod sessions;
+#[cfg(test)]
+mod tests;
+
+pub use agent_files::{ConsulFile, is_member_file, read_agent_file};
+pub use export::{export, only_in_muster};
+pub use import::{ConsulSnapshot, import_archive, import_state};
+pub use report::{ImportAction, ImportLine, ImportReport};

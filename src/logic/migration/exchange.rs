@@ -1,0 +1,78 @@
+//! Requests to Consul's HTTP API, and its responses.
+
+use crate::model::Index;
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use serde_json::Value;
+use std::fmt::Display;
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
+const MAX_ERROR_BYTES: usize = 1_024;
+
+/// Escapes a user's text for a path or query.
+pub(crate) fn escaped(text: impl AsRef<[u8]>) -> String {
+    percent_encode(text.as_ref(), ESCAPED).to_string()
+}
+
+#[derive(Clone)]
+pub(crate) struct ConsulRequest {
+    pub method: &'static str,
+    /// The path and query after `/v1/`.
+    pub target: String,
+    pub body: Bytes,
+}
+
+impl ConsulRequest {
+    pub fn new(method: &'static str, target: impl Into<String>) -> ConsulRequest {
+        ConsulRequest { method, target: target.into(), body: Bytes::new() }
+    }
+
+    /// A linearizable read.
+    pub fn read(target: impl Into<String>) -> ConsulRequest {
+        ConsulRequest::new("GET", target).with("consistent", "")
+    }
+
+    pub fn put(target: impl Into<String>, body: &Value) -> ConsulRequest {
+        ConsulRequest { body: body.to_string().into(), ..ConsulRequest::new("PUT", target) }
+    }
+
+    /// Adds a parameter, whose value must need no escaping.
+    pub fn with(self, name: &str, value: impl Display) -> ConsulRequest {
+        ConsulRequest { target: format!("{}{}{name}={value}", self.target, if self.target.contains('?') { '&' } else { '?' }), ..self }
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct ConsulResponse {
+    pub status: u16,
+    /// `X-Consul-Index`.
+    pub index: Option<Index>,
+    /// `X-Consul-Results-Filtered-By-ACLs`, which older releases never send.
+    pub is_filtered: bool,
+    /// `X-Consul-Default-Acl-Policy`, likewise.
+    pub default_policy: Option<String>,
+    pub body: Bytes,
+}
+
+impl ConsulResponse {
+    /// The body of a success. A transaction that was rolled back counts as one.
+    pub fn json(&self) -> Result<Value, String> {
+        match self.status {
+            200 if self.body.is_empty() => Ok(Value::Null),
+            200 | 409 => serde_json::from_slice(&self.body).map_err(|error| format!("Consul's response is not JSON: {error}")),
+            _ => Err(self.error()),
+        }
+    }
+
+    /// The error in the words that clients match on. Those of a denial also decide the status.
+    pub fn error(&self) -> String {
+        let text = String::from_utf8_lossy(&self.body[..self.body.len().min(MAX_ERROR_BYTES)]);
+        let text = text.trim().trim_start_matches("rpc error making call: ");
+        match (self.status, text.strip_prefix("Permission denied")) {
+            (403 | 404, _) if text.contains("ACL not found") => "ACL not found".to_owned(),
+            (403, Some("")) => "Permission denied: refused by Consul".to_owned(),
+            (403, rest) => format!("Permission denied: {}", rest.unwrap_or(text).trim_start_matches(": ")),
+            (status, _) => format!("Consul responded with {status}: {text}"),
+        }
+    }
+}
