@@ -92,6 +92,11 @@ impl SecureRun {
             let (host, token) = lines.swap_remove(rng.below(lines.len() as u64) as usize);
             KernelWait::after(pause(&mut rng)).await;
             self.start_with(host, token);
+            // Before the quorum, only the first server's disk knows that the token is used.
+            if rng.chance(500_000) && until(Duration::from_secs(2), || self.cluster.agent(host).is_some()).await {
+                self.cluster.nodes.crash(SERVERS[0], Crash::Power);
+                self.cluster.nodes.restart(SERVERS[0]);
+            }
         }
         Ok(())
     }

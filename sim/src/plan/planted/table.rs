@@ -119,7 +119,8 @@ pub const ALL: &[Planted] = &[
     planted("early-bridge-removal", "migrate", &["V1-instances-stay"], 20)
         .about("a moving host's services are kept only until its old agent is gone"),
     planted("switch-without-fence", "migrate", &["K1-linearizable"], 20).about("the old cluster accepts writes after its snapshot"),
-    planted("forwarding-during-switch", "migrate", &["K1-linearizable"], 100).about("writes are forwarded while the snapshot is staged"),
+    planted("forwarding-during-switch", "migrate", &["K1-linearizable", "K2-real-time-order", "K4-cas-honesty"], 200)
+        .about("writes are forwarded while the snapshot is staged"),
     planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),
     planted("unsaved-enrollment", "secure", &["I2-single-use"], 100)
         .about("the first server records the use of a join token only in memory"),
