@@ -40,7 +40,8 @@ fn a_member_that_has_left_gets_no_events() {
     let mut machine = machine_among(1, &[2, 3]);
     tell(&mut machine, start(), 3, vec![claim(ClaimKind::Left, 3, 0, 3)]);
     machine.handle(start(), GossipInput::Fire { event: event(1, "secret") });
-    let sent = packets(&pass(&mut machine, start() + Duration::from_secs(1)));
+    let mut sent = packets(&drain(&mut machine));
+    sent.extend(packets(&pass(&mut machine, start() + Duration::from_secs(1))));
     let has_event =
         |n| sent.iter().any(|(to, packet)| *to == addr(n) && packet.rumors.iter().any(|rumor| matches!(rumor, Rumor::Event(_))));
     assert_eq!([2, 3].map(has_event), [true, false]);

@@ -110,11 +110,11 @@ fn what_is_something_else_is_refused_with_its_reason() {
     assert!(why(&whole).contains("not as it was saved"), "a time in gzip's header");
     assert!(why(&packed(&[7; 4_096])).starts_with("failed to read snapshot file: "));
     assert_eq!(why(&packed(&[0; 4_096])), "failed to read snapshot file: it ends where meta.json should be");
-    let consul = br#"{"Version":1,"ID":"2-14-1","Index":14,"Term":2,"Peers":"k","Configuration":{},"ConfigurationIndex":1,"Size":10}"#;
+    let consul = br#"{"Version":2,"ID":"2-14-1","Index":14,"Term":2,"Peers":"k","Configuration":{},"ConfigurationIndex":1,"Size":10}"#;
     let mut plain = super::ustar::header("meta.json", consul.len() as u64).to_vec();
     plain.extend(consul);
     plain.resize(1_024, 0);
-    assert!(why(&packed(&plain)).contains("most likely Consul"));
+    assert!(why(&packed(&plain)).contains("Version is 2, and must be 1"));
 }
 
 #[test]

@@ -104,7 +104,7 @@ fn a_server_refuses_a_consul_servers_directory_and_writes_nothing() {
         place.write(file, "");
         place.write("raft/wal/00000000000000000001-0000000000000000.wal", "");
         let refused = place.opened(None).unwrap_err().to_string();
-        assert!(refused.contains(&format!("a Consul server ({file})")) && refused.contains("kv export"), "{refused}");
+        assert!(refused.contains(&format!("a Consul server ({file})")) && refused.contains("snapshot restore"), "{refused}");
         assert_eq!(std::fs::read_dir(&place.0).unwrap().count(), 1, "only raft/ is there");
     }
 }
