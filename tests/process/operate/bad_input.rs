@@ -2,7 +2,7 @@
 //! arguments need no process, and are tested beside the table of commands.
 
 use super::{MUSTER, lone_server, shell};
-use crate::process::{Site, muster, text};
+use crate::process::{LONG, Site, eventually, muster, text};
 use std::fs::{self, File};
 use std::process::{Output, Stdio};
 use std::sync::LazyLock;
@@ -53,8 +53,16 @@ fn typed(site: &Site, line: &str, out: impl Into<Stdio>) -> Output {
 fn wrong(site: &Site, is_right: impl Fn(&str, Option<i32>, &str) -> bool) -> Vec<String> {
     let files = || text(&typed(site, "ls -lAR", Stdio::piped()).stdout);
     let before = files();
+    // `migrate start` first reads the cluster that its example names.
+    let old = site.agent(2, &["-server", "-bootstrap-expect=1"]).started();
+    eventually(
+        "it is in its catalog",
+        LONG,
+        || old.json("/v1/catalog/services").is_some_and(|all| all["consul"].is_array()),
+        || old.said(),
+    );
     let judged = EXAMPLES.iter().filter_map(|example| {
-        let output = typed(site, &example.line, Stdio::null());
+        let output = typed(site, &example.line.replace("-consul-addr=10.0.0.1", &format!("-consul-addr={}", old.address)), Stdio::null());
         let (code, message) = (output.status.code(), text(&output.stderr));
         (!is_right(&example.name, code, &message)).then(|| format!("{}: {code:?} {message}", example.line))
     });
