@@ -19,8 +19,10 @@ const MAX_REPLY_BYTES: usize = 2 << 20;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A server may wait for a leader and fetch a JWT's keys before it replies.
+const REPLY_DELAY: Duration = Duration::from_secs(20);
+
 fn reply_timeout() -> Duration {
-    Duration::from_secs(20) + transfer_time(MAX_REPLY_BYTES)
+    REPLY_DELAY + transfer_time(MAX_REPLY_BYTES)
 }
 
 /// Sends `body` to the server at `to`, with proof that this agent holds `key`. The error is a message for operators.
@@ -38,7 +40,12 @@ pub async fn enroll<R: Runtime>(
     let mut wire = FrameStream::new(timeout::<R, _>(DIAL_TIMEOUT, dial).await.map_err(|late| late.to_string())??, MAX_REPLY_BYTES);
     let exchange = async {
         wire.send(&Frame::plain(FrameKind::Hello, 0, body)).await?;
-        wire.receive().await
+        // A server that has lost power closes no connection, so only a reply that has begun gets the whole timeout.
+        match timeout::<R, _>(REPLY_DELAY + transfer_time(MAX_REQUEST_BYTES), wire.receive()).await {
+            Ok(reply) => reply,
+            Err(_) if wire.is_receiving() => wire.receive().await,
+            Err(_) => Err(std::io::ErrorKind::TimedOut.into()),
+        }
     };
     let reply =
         timeout::<R, _>(reply_timeout(), exchange).await.map_err(|late| late.to_string())?.map_err(|error| handshake_text(&error))?;
