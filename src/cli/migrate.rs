@@ -56,7 +56,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "NAME",
         about: "Keeps a host's services visible while you replace its agent.",
         example: "web-1",
-        flags: || [&[BACK, FORMAT], CLIENT_FLAGS].concat(),
+        flags: || [&[BACK, TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
         action: Action::Report(host),
     },
     CliCommand {
@@ -143,6 +143,8 @@ fn check(source: &MigrationSource, format: OutputFormat) -> CommandResult {
 
 fn start(call: &Invocation<'_>) -> CommandResult {
     let source = source(call)?;
+    // Reading Consul may take minutes, so a wrong address of the agent is reported first.
+    call.client()?.send("GET", "/v1/status/leader", QueryParams::default(), Vec::new()).map_err(|why| format!("Error: {why}"))?;
     let checked = check(&source, OutputFormat::of(&call.args)?)?;
     if checked.code != 0 {
         return Ok(checked);
@@ -190,8 +192,10 @@ fn step(call: &Invocation<'_>, name: &str, body: Vec<u8>, is_done: fn(&Migration
         .into_iter()
         .filter(|flag| call.args.is_on(flag))
         .fold(QueryParams::default(), |query, flag| query.with(flag, true));
-    let mut status =
-        decoded::<MigrationStatus>(&client.succeed("PUT", &format!("{ROUTE}/{name}"), query, body).map_err(|why| format!("Error: {why}"))?);
+    let (agent, target) = (client.remote(&call.args), format!("{ROUTE}/{name}"));
+    let response =
+        Tokio::block_on(agent.wait("PUT", &target, query, body, deadline.since(Tokio::now()))).map_err(|why| format!("Error: {why}"))?;
+    let mut status = Ok(decoded::<MigrationStatus>(&response.body).map_err(|why| format!("Error: {why}"))?);
     loop {
         let obstacle = match status {
             Ok(status) if is_done(&status) => return Ok(status),

@@ -59,10 +59,7 @@ impl<R: Runtime> CloudClient<R> {
         trust: ServerTrust,
         server_name: Option<String>,
     ) -> Result<CloudClient<R>, String> {
-        let read: Box<ReadFiles> = Box::new(move |path| {
-            Ok(contents.iter().filter(|(name, _)| Path::new(name) == path).map(|(_, bytes)| (path.to_owned(), bytes.clone())).collect())
-        });
-        let tls = https_client::<R>(files, trust, &*read).await.map_err(|error| error.to_string())?;
+        let tls = tls_from_memory::<R>(files, contents, trust).await?;
         Ok(CloudClient { tls: Some(tls), server_name, runtime: PhantomData })
     }
 
@@ -194,6 +191,18 @@ impl<R: Runtime> CloudClient<R> {
         let stream = TlsConnector::from(tls).connect(name, stream).await.map_err(|error| handshake_text(&error))?;
         Ok(MaybeTls::Tls(Box::new(stream.into())))
     }
+}
+
+/// The TLS settings of an HTTPS client. `contents` has the bytes of each path in `files`.
+pub(crate) async fn tls_from_memory<R: Runtime>(
+    files: &TlsFiles,
+    contents: Vec<(&'static str, Vec<u8>)>,
+    trust: ServerTrust,
+) -> Result<Arc<ClientConfig>, String> {
+    let read: Box<ReadFiles> = Box::new(move |path| {
+        Ok(contents.iter().filter(|(name, _)| Path::new(name) == path).map(|(_, bytes)| (path.to_owned(), bytes.clone())).collect())
+    });
+    https_client::<R>(files, trust, &*read).await.map_err(|error| error.to_string())
 }
 
 /// The value of a key, or else of the first of `variables` that is set.

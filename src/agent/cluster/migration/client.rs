@@ -1,12 +1,13 @@
 //! The HTTP client for Consul's servers. It never retries a request that may have arrived.
 
 use crate::agent::checks::dial;
+use crate::agent::cluster::cloud_client::tls_from_memory;
 use crate::config::TlsFiles;
 use crate::logic::migration::exchange::{ConsulRequest, ConsulResponse};
 use crate::model::{Instant, Secret, quote, without_credentials};
 use crate::runtime::{Runtime, timeout};
 use crate::state::migration::MigrationSource;
-use crate::tls::{MaybeTls, ReadFiles, ServerTrust, handshake_text, https_client};
+use crate::tls::{MaybeTls, ServerTrust, handshake_text};
 use bytes::Bytes;
 use http::uri::Authority;
 use http_body_util::{BodyExt, Full};
@@ -16,8 +17,9 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
+use std::io::{self, Read};
 use std::marker::PhantomData;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -104,6 +106,8 @@ impl<R: Runtime> ConsulClient<R> {
         let head = http::Request::builder().method(request.method).uri(format!("/v1/{}", request.target)).header("host", at.as_str());
         // Without a token, the server's default token would apply.
         let head = head.header("x-consul-token", token.unwrap_or(Secret::anonymous()).reveal());
+        // The JSON of a catalog shrinks to a twentieth, and a snapshot is compressed already.
+        let head = if request.target == "snapshot" { head } else { head.header("accept-encoding", "gzip") };
         let Ok(built) = head.body(Full::new(request.body.clone())) else {
             return Ok(ConsulResponse { status: 400, body: "the token or path is not valid in HTTP".into(), ..ConsulResponse::default() });
         };
@@ -182,6 +186,9 @@ async fn receive<R: Runtime>(response: http::Response<Incoming>) -> Result<Consu
         }
     }
     let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+    if header("content-encoding") == Some("gzip") {
+        body = R::spawn_blocking(move || decompress(&body)).await.flatten().map_err(|error| error.to_string())?;
+    }
     Ok(ConsulResponse {
         status: head.status.as_u16(),
         index: header("x-consul-index").and_then(|index| index.parse().ok()),
@@ -191,6 +198,14 @@ async fn receive<R: Runtime>(response: http::Response<Incoming>) -> Result<Consu
     })
 }
 
+fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
+    let mut body = Vec::new();
+    match flate2::read::GzDecoder::new(compressed).take(MAX_BODY_BYTES as u64 + 1).read_to_end(&mut body)? {
+        ..=MAX_BODY_BYTES => Ok(body),
+        _ => Err(io::Error::other(format!("the response is longer than {MAX_BODY_BYTES} bytes, the limit"))),
+    }
+}
+
 async fn tls_config<R: Runtime>(source: &MigrationSource) -> Result<Arc<ClientConfig>, String> {
     let key = source.client_key.as_ref().map(|key| key.reveal().to_owned());
     let contents = [("CACert", source.ca_cert.clone()), ("ClientCert", source.client_cert.clone()), ("ClientKey", key)];
@@ -198,13 +213,7 @@ async fn tls_config<R: Runtime>(source: &MigrationSource) -> Result<Arc<ClientCo
     if cert.is_some() != key.is_some() {
         return Err("a client certificate and its key must be given together".to_owned());
     }
-    let read: Box<ReadFiles> = Box::new(move |path| {
-        Ok(contents
-            .iter()
-            .filter(|(name, _)| Path::new(name) == path)
-            .filter_map(|(_, pem)| Some((path.to_owned(), pem.clone()?.into())))
-            .collect())
-    });
+    let contents = contents.into_iter().filter_map(|(name, pem)| Some((name, pem?.into()))).collect();
     let files = TlsFiles { ca_file, identity: cert.zip(key), ..TlsFiles::default() };
-    https_client::<R>(&files, ServerTrust::Verified, &*read).await.map_err(|error| error.to_string())
+    tls_from_memory::<R>(&files, contents, ServerTrust::Verified).await
 }

@@ -21,8 +21,10 @@ use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long new writes may wait for a switch to begin.
+/// How long new writes may wait for a switch to begin, besides the time for copying.
 const GATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The last copy may take this many times as long as the one before it: it may have to wait for a running round.
+const COPY_FACTOR: u32 = 3;
 const MAX_NAMES_IN_ERROR: usize = 10;
 
 impl<R: Runtime> Migrator<R> {
@@ -31,7 +33,9 @@ impl<R: Runtime> Migrator<R> {
         let survey = self.consul.survey().await?;
         // Also before the gate is shut, so that little is left to copy then.
         let refresh = || in_parallel(vec![self.refresh(CopyKind::Acls), self.refresh(CopyKind::Catalog)]);
+        let began = R::now();
         refresh().await?;
+        let limit = GATE_TIMEOUT + R::now().since(began) * COPY_FACTOR;
         let ((view, migration), status) = (self.current().await?, self.copies.report(R::now()));
         let (gaps, mut pending) = (survey.fence_gaps(view.state.acl().rows()), status.pending(HostPlace::Muster));
         if let Some(host) = status.hosts.iter().find(|host| host.agent == HostPlace::Moving) {
@@ -52,7 +56,7 @@ impl<R: Runtime> Migrator<R> {
             refresh().await?;
             commit_step(&self.raft, migration.epoch, MigrationStep::Freeze(force && !gaps.is_empty())).await
         };
-        timeout::<R, _>(GATE_TIMEOUT, freeze).await.map_err(|_| "Consul is too slow to begin the switch: try again")?
+        timeout::<R, _>(limit, freeze).await.map_err(|_| "Consul is too slow to begin the switch: try again")?
     }
 
     /// Completes each switch, or lifts its fence.
