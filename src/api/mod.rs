@@ -11,6 +11,7 @@ pub mod definition;
 pub mod document;
 mod error;
 pub mod event;
+pub mod explain;
 pub mod health;
 pub mod history;
 pub mod identity;

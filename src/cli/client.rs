@@ -47,6 +47,10 @@ pub(super) trait CommandEnvironment {
     fn var(&self, name: &str) -> Option<String>;
     /// Whether standard input is a terminal.
     fn stdin_is_terminal(&self) -> bool;
+    /// Whether standard output is a terminal that understands escape sequences. Default: no.
+    fn stdout_is_terminal(&self) -> bool {
+        false
+    }
     /// Asks a yes-or-no question on the terminal. Default: no.
     fn confirm(&self, _question: &str) -> bool {
         false
@@ -145,7 +149,7 @@ impl<'a> Client<'a> {
         if response.status == 200 { Ok(()) } else { Err(unexpected(&response)) }
     }
 
-    fn request(&self, method: &'static str, path: &str, query: QueryParams, body: Vec<u8>) -> HttpRequest {
+    pub(super) fn request(&self, method: &'static str, path: &str, query: QueryParams, body: Vec<u8>) -> HttpRequest {
         HttpRequest { method, target: format!("{path}{}", query.0), headers: self.headers.clone(), body }
     }
 

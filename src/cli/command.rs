@@ -18,8 +18,10 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
     ("acl role", "Manages roles: named sets of policies."),
     ("acl templated-policy", "Shows the built-in policy templates."),
     ("acl token", "Manages ACL tokens."),
+    ("bench", "Measures the throughput and latency of a Consul-compatible cluster."),
     ("catalog", "Lists the datacenters, nodes and services in the catalog."),
     ("docker", "Helps to run agents in Docker and to set up DNS for containers."),
+    ("explain", "Explains the state of a service, node, lock, DNS name or the leader."),
     ("join-token", "Manages the tokens that admit new agents."),
     ("kv", "Reads and writes the key-value store."),
     ("migrate", "Moves a running Consul cluster to Muster."),
@@ -59,12 +61,15 @@ pub(super) fn commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
     let tables = [
         COMMANDS,
         super::acl::COMMANDS,
+        super::bench::COMMANDS,
+        super::explain::COMMANDS,
         super::identity::COMMANDS,
         kv::COMMANDS,
         super::migrate::COMMANDS,
         operator::COMMANDS,
         services::COMMANDS,
         snapshot::COMMANDS,
+        super::top::COMMANDS,
     ];
     let mut all: Vec<&CliCommand> = tables.into_iter().flatten().collect();
     all.sort_by_key(|command| command.name);

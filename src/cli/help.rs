@@ -17,8 +17,8 @@ const BY_PURPOSE: [(&str, &str); 6] = [
     ("Events:", "event, query, exec"),
     ("Cluster:", "join, leave, force-leave, tags, operator, snapshot, migrate"),
     ("Security:", "acl, login, logout, tls, keygen, keyring, join-token, node"),
-    ("Diagnostics:", "info, monitor, debug, rtt, version"),
-    ("Setup:", "validate, reload, completion, man"),
+    ("Diagnostics:", "explain, doctor, top, bench, info, monitor, debug, rtt"),
+    ("Setup:", "validate, reload, completion, man, version"),
 ];
 const WIDTH: usize = 80;
 

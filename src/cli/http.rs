@@ -28,11 +28,11 @@ const MIN_THROUGHPUT: u64 = 1 << 20;
 const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 /// A connection to an agent over any transport.
-trait AgentConnection: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait AgentConnection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> AgentConnection for T {}
 
-type AgentStream = Box<dyn AgentConnection>;
+pub(super) type AgentStream = Box<dyn AgentConnection>;
 
 /// Where an agent serves HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub(super) enum HttpAddress {
 
 impl HttpAddress {
     /// The value of the `Host` header.
-    fn authority(&self) -> String {
+    pub(super) fn authority(&self) -> String {
         match self {
             HttpAddress::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
             HttpAddress::Tcp { host, port, .. } => format!("{host}:{port}"),
@@ -191,7 +191,7 @@ fn message(to: &HttpAddress, request: HttpRequest) -> io::Result<hyper::Request<
     builder.body(Full::new(Bytes::from(request.body))).map_err(io::Error::other)
 }
 
-async fn connect(to: &HttpAddress) -> io::Result<AgentStream> {
+pub(super) async fn connect(to: &HttpAddress) -> io::Result<AgentStream> {
     // Use Go's wording, which scripts match on.
     let undialled = |network: &str, error: io::Error| io::Error::new(error.kind(), format!("dial {network}: {}", os_text(&error)));
     match to {

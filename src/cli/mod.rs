@@ -3,6 +3,7 @@
 mod acl;
 mod agent;
 mod args;
+mod bench;
 mod call;
 mod catalog;
 mod client;
@@ -12,6 +13,7 @@ mod debug;
 mod docker;
 mod event;
 mod exec;
+mod explain;
 mod files;
 mod help;
 mod http;
@@ -43,6 +45,7 @@ mod supervise;
 mod table;
 mod tags;
 mod tls;
+mod top;
 mod upload;
 mod validate;
 mod version;
@@ -109,7 +112,8 @@ fn call(command: &CliCommand, args: &[String], env: &dyn CommandEnvironment) -> 
         Ok(args) => args,
         Err(ArgsError::HelpAsked) => return CommandEnd::Report(Report::text(help::of_command(command, program))),
         Err(ArgsError::Wrong(error)) => {
-            return CommandEnd::Report(Report::failed(format!("{error}\n'{program} {} -help' lists its flags", command.name)));
+            let report = Report::failed(format!("{error}\n'{program} {} -help' lists its flags", command.name));
+            return CommandEnd::Report(if command.name == explain::DOCTOR { explain::undiagnosed(report) } else { report });
         }
     };
     match command.action {
@@ -175,6 +179,10 @@ impl CommandEnvironment for ThisProcess {
 
     fn stdin_is_terminal(&self) -> bool {
         io::stdin().is_terminal()
+    }
+
+    fn stdout_is_terminal(&self) -> bool {
+        io::stdout().is_terminal() && self.var("TERM").as_deref() != Some("dumb")
     }
 
     fn confirm(&self, question: &str) -> bool {

@@ -23,6 +23,7 @@ mod request;
 mod service;
 mod settings;
 mod svcb;
+mod target;
 mod upstream;
 mod writer;
 mod zone;
@@ -39,6 +40,7 @@ pub use plan::{CatalogLookup, KnownAnswer, NoSuchName, QuestionPlan, found_nothi
 pub use relay::{cut_short, relay};
 pub use request::{DnsRequest, MAX_TCP_BYTES, MAX_UDP_BYTES, PLAIN_UDP, RefusalReason, Refused, Transport};
 pub use settings::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, ServiceTtls, Soa};
+pub(crate) use target::{has_label, target_of};
 pub use upstream::{RecursorReply, judge, question, read_records, upstream_question, with_id, without_opt};
 
 #[cfg(test)]

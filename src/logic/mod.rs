@@ -7,6 +7,7 @@ pub mod consul;
 pub mod discover;
 pub mod events;
 pub mod expiry;
+pub(crate) mod explain;
 pub mod federation;
 pub mod local;
 pub mod login;

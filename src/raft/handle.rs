@@ -113,6 +113,7 @@ impl<R: Runtime> Raft<R> {
     /// Waits until an entry after `after` touches one of `topics`. `after` is the [`View::index`] that the caller has
     /// evaluated. It may return early, so the caller must check again. Waiters wake in FIFO order. Cancel safe.
     pub async fn changed(&self, topics: Vec<Topic>, after: Index) -> Result<(), TooManyWaiters> {
+        let _counted = self.0.meters.own_waits.clone();
         self.0.published.changed(topics, after).await
     }
 

@@ -5,7 +5,7 @@ use super::errors::LeaderHint;
 use super::handle::Raft;
 use super::meters::RaftMeters;
 use super::types::{StoredMembership, Types};
-use crate::model::{Instant, NodeId};
+use crate::model::{Instant, NodeId, Timestamp};
 use crate::runtime::{Runtime, watch};
 use openraft::ServerState;
 use openraft::metrics::RaftServerMetrics;
@@ -70,6 +70,11 @@ impl<R: Runtime> Raft<R> {
         *self.0.leadership.borrow()
     }
 
+    /// When this server became the leader, if it is.
+    pub(crate) fn leader_since(&self) -> Option<Timestamp> {
+        self.leadership().is_us().then(|| Timestamp::from_unix_nanos(self.0.meters.elected_at.load(Ordering::Relaxed)))
+    }
+
     /// Watches the term, leader and role.
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
@@ -129,6 +134,9 @@ pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: wa
         let now = Leadership::of::<R>(&metrics.borrow_and_update());
         out.send_if_modified(|last| {
             meters.role_changed(*last, now);
+            if now.is_us() && (!last.is_us() || last.term != now.term) {
+                meters.elected_at.store(R::wall().as_unix_nanos(), Ordering::Relaxed);
+            }
             std::mem::replace(last, now) != now
         });
         if metrics.changed().await.is_err() {

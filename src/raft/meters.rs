@@ -94,6 +94,10 @@ pub(super) struct RaftMeters {
     pub(super) consistent_reads: SharedMeter,
     candidacies: AtomicU64,
     terms_led: AtomicU64,
+    /// Each wait of the agent's own tasks holds a clone, so that it is not counted as a blocking query.
+    pub(super) own_waits: std::sync::Arc<()>,
+    /// The wall clock, in nanoseconds, when this server last became the leader.
+    pub(super) elected_at: AtomicU64,
 }
 
 impl RaftMeters {
@@ -117,6 +121,7 @@ impl<R: Runtime> Raft<R> {
     /// This server's Raft metrics.
     pub fn metrics(&self) -> Vec<Metric> {
         let (meters, stats, now) = (&self.0.meters, self.stats(), R::now());
+        let own_waits = std::sync::Arc::strong_count(&meters.own_waits) - 1;
         let mut metrics = vec![
             Metric::gauge("raft.applied_index", stats.applied_index as f64),
             Metric::gauge("raft.commit_index", stats.commit_index as f64),
@@ -124,7 +129,7 @@ impl<R: Runtime> Raft<R> {
             Metric::gauge("raft.term", stats.term as f64),
             Metric::gauge("raft.peers", stats.configuration.voters() as f64),
             Metric::gauge("server.isLeader", f64::from(stats.role == RaftRole::Leader)),
-            Metric::gauge("rpc.queries_blocking", self.0.published.waiters() as f64),
+            Metric::gauge("rpc.queries_blocking", self.0.published.waiters().saturating_sub(own_waits) as f64),
             Metric::total("raft.apply", meters.commits.count()),
             Metric::total("raft.state.candidate", meters.candidacies.load(Ordering::Relaxed)),
             Metric::total("raft.state.leader", meters.terms_led.load(Ordering::Relaxed)),

@@ -130,6 +130,11 @@ impl AgentTls {
         self.setup.load().expires
     }
 
+    /// When the CAs from files expire.
+    pub(crate) fn ca_expires(&self) -> Option<Timestamp> {
+        self.setup.load().ca_expires()
+    }
+
     /// Counts reloads. A connection of an older generation may use other TLS settings than a new one.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)

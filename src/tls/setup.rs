@@ -146,6 +146,13 @@ impl TlsSetup {
         self.dated.iter().filter_map(|file| file.fault(WallClock::<R>::unix_time())).map(|fault| fault.path_and_cause()).collect()
     }
 
+    /// When the first file of CAs will have no valid one left.
+    pub(super) fn ca_expires(&self) -> Option<Timestamp> {
+        let last = |file: &DatedFile| file.certificates.iter().map(|(_, limits)| limits.not_after.timestamp()).max();
+        let end = self.dated.iter().filter(|file| !file.is_own).filter_map(last).min()?;
+        Some(Timestamp::default().after(std::time::Duration::from_secs(end.try_into().unwrap_or(0))))
+    }
+
     /// Refuses a certificate for RPC that no agent would accept.
     pub fn validate(&self) -> Result<(), TlsFileError> {
         self.own_refusal.iter().filter(|refusal| refusal.is_certain).try_for_each(|refusal| Err(refusal.error.clone()))

@@ -93,6 +93,7 @@ fn one_server_of_the_old_release_and_two_of_this_are_restarted_in_every_order() 
             agent.program = old.clone();
         }
     });
+    cluster.other.says("doctor", &["mixed releases: ", " on n1, n4; ", "Not checked: the agent on n1, n4: that release"]);
     let load = Load::on(cluster.everyone());
     for order in ORDERS {
         order.into_iter().for_each(|server| restart(&mut cluster, server, None, &load));

@@ -6,6 +6,7 @@ mod certificates;
 mod cluster;
 mod containers;
 mod definitions;
+mod diagnose;
 mod dns;
 mod dns_clients;
 mod docker;

@@ -80,6 +80,8 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub http_settings: Arc<ArcSwap<LiveHttpSettings>>,
     /// Returns the HTTP server while it runs.
     pub http: OnceLock<Box<dyn Fn() -> Option<Http<R, Agent<R>>> + Send + Sync>>,
+    /// Limits the gossip queries of `/v1/explain/`.
+    pub surveys: tokio::sync::Semaphore,
     pub rpc_limits: rpc::ListenerLimits,
     pub hooks: AgentHooks,
     pub rpc_served: Arc<rpc::Counters>,

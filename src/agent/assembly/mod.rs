@@ -5,6 +5,7 @@ pub(crate) mod backend;
 pub(crate) mod certificates;
 pub(crate) mod check_start;
 mod discover;
+mod explain;
 pub(crate) mod handle;
 pub(crate) mod identity;
 mod listeners;

@@ -43,6 +43,7 @@ impl<R: Runtime> Handler for Agent<R> {
                 };
                 Ok(wire::encode_response(&response.unwrap_or_else(AgentResponse::Refused)))
             }
+            wire::SERVER_VITALS => self.answer_vitals_rpc(body).await,
             wire::DISTANT_SERVER => Ok(self.router().distant_server().unwrap_or_default().into()),
             method::APPEND | method::VOTE | method::PRE_VOTE | method::SNAPSHOT | method::TRANSFER if caller.role != PeerRole::Server => {
                 Err(SERVERS_ONLY.to_owned())

@@ -133,6 +133,7 @@ async fn assemble<R: Runtime>(
         rpc_server: Mutex::default(),
         tls,
         identity: identity.map(Arc::new),
+        surveys: tokio::sync::Semaphore::new(super::explain::MAX_SURVEYS),
         watches_expiry: AtomicBool::new(false),
         gave_up: OnceLock::new(),
         servers: Mutex::default(),
@@ -197,7 +198,9 @@ impl<R: Runtime> Agent<R> {
     async fn enter_cluster(&self, leader: Arc<LeaderState>, disk: &R::Disk) -> Result<(), StartError> {
         let agent = self.clone();
         self.keep(async move { agent.follow_members().await });
+        let agent = self.clone();
         let receiver = EventReceiver {
+            vitals: Box::new(move |payload| agent.answer_vitals_query(payload)),
             store: self.0.events.clone(),
             config: self.0.config.clone(),
             lan: self.lan().clone(),

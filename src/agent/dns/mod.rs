@@ -88,6 +88,11 @@ impl SharedDns {
         }
     }
 
+    /// The settings in force.
+    pub(super) fn settings(&self) -> crate::dns::DnsSettings {
+        self.current.load().answers.clone()
+    }
+
     pub(super) fn metrics(&self) -> Vec<Metric> {
         counters::metrics(self.counters.iter())
     }

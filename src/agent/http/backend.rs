@@ -8,6 +8,7 @@ use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::DatacenterMap;
 use crate::api::event::GossipAnswers;
+use crate::api::explain::{Diagnosis, ExplainRequest};
 use crate::api::identity::{IdentityOperation, IdentityOutcome};
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
@@ -118,6 +119,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<MigrationStatus, RequestError>> + Send {
         drop((requester, operation, dc));
         std::future::ready(Err(RequestError::Refused("this backend cannot migrate".to_owned())))
+    }
+
+    /// Explains the state of a subject, from what `requester` may read. Default: it cannot.
+    fn explain(&self, requester: &Requester, request: ExplainRequest) -> impl Future<Output = Result<Diagnosis, RequestError>> + Send {
+        drop((requester, request));
+        std::future::ready(Err(RequestError::Refused("this backend cannot explain".to_owned())))
     }
 
     /// Autopilot's health report.

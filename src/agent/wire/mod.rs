@@ -39,6 +39,9 @@ pub(crate) const AGENT_WITH_TOKEN: Method = Method(101);
 pub(crate) const AGENT_FOR_DATACENTER: Method = Method(102);
 /// Asks a server which of its peers exceeds the supported round trip. The reply is text, empty if none does.
 pub(crate) const DISTANT_SERVER: Method = Method(103);
+/// Asks a server about itself, for `/v1/explain/`. Request and reply are JSON.
+pub(crate) const SERVER_VITALS: Method = Method(110);
+
 /// The newest request version. [`AgentRequest::needs`] gives the version that each request is encoded in.
 const REQUEST_VERSION: u8 = FormatLevel::NEWEST.version();
 /// The response version. It need not rise: only a new kind of request can have a new kind of response.

@@ -45,33 +45,33 @@ impl LintedCheck {
 /// A service that an operator should look at.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Finding {
+struct LintFinding {
     service: String,
     finding: String,
 }
 
-/// Lints the services defined in files, or the agent's if there are none. Findings do not fail the command.
+/// Lints the services defined in files, or the agent's if there are none. LintFindings do not fail the command.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let findings = if call.args.words.is_empty() { of_agent(call)? } else { of_files(&call.args.words)? };
     match OutputFormat::of(&call.args)? {
         OutputFormat::Json => Ok(Report::json(&findings)),
         OutputFormat::Pretty if findings.is_empty() => Ok(Report::line("Every service has a check that requires a response")),
         OutputFormat::Pretty => {
-            let row = |found: &Finding| [found.service.clone(), found.finding.clone()];
-            Ok(Report::text(table(&[header(["Service", "Finding"])].into_iter().chain(findings.iter().map(row)).collect::<Vec<_>>())))
+            let row = |found: &LintFinding| [found.service.clone(), found.finding.clone()];
+            Ok(Report::text(table(&[header(["Service", "LintFinding"])].into_iter().chain(findings.iter().map(row)).collect::<Vec<_>>())))
         }
     }
 }
 
-fn of_files(paths: &[String]) -> Result<Vec<Finding>, String> {
+fn of_files(paths: &[String]) -> Result<Vec<LintFinding>, String> {
     let found = defined_in(paths)?.into_iter().filter_map(|service| {
         let finding = lint(&service.checks)?;
-        Some(Finding { service: service.spec.id, finding: finding.to_string() })
+        Some(LintFinding { service: service.spec.id, finding: finding.to_string() })
     });
     Ok(found.collect())
 }
 
-fn of_agent(call: &Invocation<'_>) -> Result<Vec<Finding>, String> {
+fn of_agent(call: &Invocation<'_>) -> Result<Vec<LintFinding>, String> {
     let client = call.client()?;
     let failed = |e| format!("Error querying the agent's services: {e}");
     let services: BTreeMap<String, LintedService> = client.json("/v1/agent/services", QueryParams::default()).map_err(failed)?;
@@ -81,7 +81,7 @@ fn of_agent(call: &Invocation<'_>) -> Result<Vec<Finding>, String> {
         let problem =
             meta.and_then(|mut meta| meta.remove(PROBLEM_KEY)).map(|problem| format!("its container has an invalid setting: {problem}"));
         let findings = problem.into_iter().chain(lint_kinds(kinds).map(|finding| finding.to_string()));
-        findings.map(|finding| Finding { service: service.clone(), finding }).collect::<Vec<_>>()
+        findings.map(|finding| LintFinding { service: service.clone(), finding }).collect::<Vec<_>>()
     });
     Ok(found.collect())
 }

@@ -13,6 +13,7 @@ mod due;
 mod interface;
 mod machine;
 mod node;
+mod obstacles;
 mod order;
 mod outcome;
 mod own_tags;
@@ -24,6 +25,7 @@ mod tests;
 pub use interface::{FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, WriteSubject};
 pub use machine::{AntiEntropy, SyncStatus};
 pub use node::{node_meta, node_spec};
+pub(crate) use obstacles::SyncObstacle;
 pub use pace::{FOUND_STAGGER, FULL_INTERVAL, RETRY_INTERVAL, full_interval};
 pub use plan::{MAX_CHECKS_OF_A_WRITE, MAX_UNDER_WAY};
 

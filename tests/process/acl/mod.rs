@@ -19,23 +19,23 @@ use crate::http::{self, Answer, Request, secrets};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-const ROOT: &str = "the-secret-that-manages-all";
-const CLOSED: &str = r#"-hcl=acl { enabled = true default_policy = "deny" }"#;
+pub(super) const ROOT: &str = "the-secret-that-manages-all";
+pub(super) const CLOSED: &str = r#"-hcl=acl { enabled = true default_policy = "deny" }"#;
 
-struct Token {
+pub(super) struct Token {
     accessor: String,
-    secret: String,
+    pub(super) secret: String,
 }
 
 /// The only server of a default-deny cluster, ready for use.
-fn server(site: &Site, flags: &[&str]) -> Agent {
+pub(super) fn server(site: &Site, flags: &[&str]) -> Agent {
     let root = format!("-hcl=acl {{ tokens {{ initial_management = {ROOT:?} }} }}");
     let server = site.agent(1, &[&["-server", "-bootstrap-expect=1", "-log-level=trace", CLOSED, &root], flags].concat()).started();
     server.until("it is in the catalog", || server.leader().is_some() && server.has("/v1/catalog/nodes", "n1"));
     server
 }
 
-fn client(site: &Site, host: u8, flags: &[&str]) -> Agent {
+pub(super) fn client(site: &Site, host: u8, flags: &[&str]) -> Agent {
     let client = site.agent(host, &[&[&format!("-retry-join={}", site.address(1)), "-log-level=trace"], flags].concat()).started();
     client.until("it has joined", || client.leader().is_some() && client.has("/v1/catalog/nodes", &format!("n{host}")));
     client
@@ -43,7 +43,7 @@ fn client(site: &Site, host: u8, flags: &[&str]) -> Agent {
 
 impl Agent {
     /// `line` is a method and a path.
-    fn ask(&self, token: &str, line: &str, body: &str) -> Answer {
+    pub(super) fn ask(&self, token: &str, line: &str, body: &str) -> Answer {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         let headers = vec![("X-Consul-Token".to_owned(), token.to_owned())];
         let request = Request { method: method.to_owned(), headers, body: Some(body.into()), ..Request::get(path, LONG) };
@@ -51,7 +51,7 @@ impl Agent {
     }
 
     /// A request that must succeed.
-    fn must(&self, token: &str, line: &str, body: &Value) -> Value {
+    pub(super) fn must(&self, token: &str, line: &str, body: &Value) -> Value {
         let answer = self.ask(token, line, &if body.is_null() { String::new() } else { body.to_string() });
         assert_eq!(answer.status, 200, "{line}: {}", text(&answer.body));
         serde_json::from_slice(&answer.body).unwrap_or_default()
@@ -62,7 +62,7 @@ impl Agent {
         text(&self.ask(ROOT, &format!("GET {path}"), "").body).contains(&format!("\"{string}\""))
     }
 
-    fn token(&self, rules: &str) -> Token {
+    pub(super) fn token(&self, rules: &str) -> Token {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("p{}", NEXT.fetch_add(1, Ordering::Relaxed));
         self.must(ROOT, "PUT /v1/acl/policy", &json!({"Name": name, "Rules": rules}));
@@ -70,12 +70,12 @@ impl Agent {
         Token { accessor: string(&token["AccessorID"]), secret: string(&token["SecretID"]) }
     }
 
-    fn until(&self, what: &str, holds: impl FnMut() -> bool) {
+    pub(super) fn until(&self, what: &str, holds: impl FnMut() -> bool) {
         eventually(what, LONG, holds, || self.said().lines().filter(|line| line.contains("WARN")).collect::<Vec<_>>().join("\n"));
     }
 
     /// Runs `muster` with the words of `line` and then `more`; its exit code and all that it printed.
-    fn run(&self, token: &str, line: &str, more: &[&str]) -> (i32, String) {
+    pub(super) fn run(&self, token: &str, line: &str, more: &[&str]) -> (i32, String) {
         let variables = [("CONSUL_HTTP_ADDR", self.http.as_str()), ("CONSUL_HTTP_TOKEN", token)];
         let output = super::muster().envs(variables).args(line.split(' ')).args(more).output().expect("the binary runs");
         secrets::note_all(&output.stdout);
@@ -84,14 +84,14 @@ impl Agent {
     }
 
     /// Like `run`, for a command that must succeed.
-    fn prints(&self, token: &str, line: &str, more: &[&str]) -> String {
+    pub(super) fn prints(&self, token: &str, line: &str, more: &[&str]) -> String {
         let (code, printed) = self.run(token, line, more);
         assert_eq!(code, 0, "{line}: {printed}");
         printed
     }
 
     /// The response code of a DNS query, and whether it has an answer.
-    fn resolves(&self, name: &str, kind: u8) -> (u8, bool) {
+    pub(super) fn resolves(&self, name: &str, kind: u8) -> (u8, bool) {
         let labels = name.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes()));
         let query: Vec<u8> = [0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0].into_iter().chain(labels).chain([0, 0, kind, 0, 1]).collect();
         let (socket, mut answer) = (std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket"), [0; 512]);

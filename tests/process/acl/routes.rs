@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 /// The routes that need no permission begin with one of these.
 const OPEN: &str = "status/ catalog/datacenters coordinate/datacenters agent/version acl/bootstrap acl/log acl/replication \
-    internal/acl/authorize agent/connect/ connect/ca/roots connect/intentions discovery-chain/ config/";
+    internal/acl/authorize agent/connect/ connect/ca/roots connect/intentions discovery-chain/ config/ explain/leader";
 /// Routes that an agent serves locally, or only with its own ACLs enabled.
-const OF_THE_AGENT: &str = "agent/ acl/ event/ config connect/ operator/keyring";
+const OF_THE_AGENT: &str = "agent/ acl/ event/ explain/ config connect/ operator/keyring";
 const UNUSED_ID: &str = "11111111-2222-3333-4444-555555555555";
 
 fn is_among(path: &str, beginnings: &str) -> bool {
@@ -50,6 +50,7 @@ fn prepare(agent: &Agent, method: &str, path: &str) -> (String, Value) {
         "agent/join/" => at(&agent.address),
         "catalog/register" | "catalog/deregister" => with(json!({"Node": "y", "Address": "127.0.0.9"})),
         "coordinate/update" => with(coordinate()),
+        "explain/dns/" => at("x.service.consul"),
         "health/state/" => at("any"),
         "lock/verify" => (format!("?token={UNUSED_ID}.1.1.YQ"), Value::Null),
         "operator/migration/" => at("abort"),

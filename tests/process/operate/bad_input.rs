@@ -77,6 +77,7 @@ fn an_agent_that_is_not_there_is_named_with_how_to_name_another() {
     let address = format!("http://{}:8500", site.address(1));
     let wrong = wrong(&site, |name, code, message| match name {
         "acl translate-rules" => code == Some(0),
+        "doctor" => code == Some(3) && message.contains(&address),
         _ => code == Some(1) && message.contains(&address) && message.contains("give -http-addr or CONSUL_HTTP_ADDR"),
     });
     assert!(wrong.is_empty(), "{wrong:#?}");
@@ -88,8 +89,9 @@ fn a_refusal_names_the_permission_and_how_to_give_a_token() {
     let _server = lone_server(&site, &[CLOSED, r#"-hcl=service { name = "web" }"#]);
     let wrong = wrong(&site, |name, code, message| match name {
         // These need no permission, or omit what the token may not see.
-        "acl translate-rules" | "catalog datacenters" | "kv export" | "services lint" => code == Some(0),
+        "acl translate-rules" | "catalog datacenters" | "explain leader" | "kv export" | "services lint" | "top" => code == Some(0),
         "catalog nodes" | "catalog services" => code == Some(0) && message.contains("check the token"),
+        "doctor" => code == Some(3) && message.contains("operator:read"),
         "members" => code == Some(2) && message.contains("node:read"),
         "rtt" | "services history" => code == Some(1) && message.contains("node:read"),
         "watch" => code == Some(1) && message.contains("Error executing handler"),

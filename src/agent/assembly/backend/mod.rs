@@ -18,6 +18,7 @@ use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::{DatacenterMap, datacenter_maps};
 use crate::api::event::GossipAnswers;
+use crate::api::explain::{Diagnosis, ExplainRequest};
 use crate::api::identity::{IdentityOperation, IdentityOutcome};
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
@@ -169,6 +170,10 @@ impl<R: Runtime> Backend for Agent<R> {
             AgentResponse::Migration(status) => Ok(*status),
             other => Err(unlike(&other)),
         }
+    }
+
+    async fn explain(&self, requester: &Requester, request: ExplainRequest) -> Result<Diagnosis, RequestError> {
+        futures_util::FutureExt::boxed(self.diagnose(requester, request)).await
     }
 
     async fn autopilot_health(&self, requester: &Requester, dc: Option<String>) -> Result<ServersHealth, RequestError> {

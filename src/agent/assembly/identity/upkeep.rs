@@ -210,4 +210,11 @@ impl<R: Runtime> AgentIdentity<R> {
             _ => Duration::ZERO,
         }
     }
+
+    /// When the certificate expires, if a tenth of the time for its renewal has passed in vain.
+    pub(crate) fn overdue_expiry(&self) -> Option<crate::model::Timestamp> {
+        let credentials = self.credentials.load();
+        let leaf = credentials.certificate.as_ref()?;
+        (R::wall().since(leaf.renew_at) > leaf.expires.since(leaf.renew_at) / 10).then_some(leaf.expires)
+    }
 }

@@ -7,6 +7,7 @@ mod catalog;
 mod check_history;
 mod coordinate;
 mod event;
+mod explain;
 mod health;
 mod history;
 mod identity;
@@ -162,6 +163,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::Acl(one) => Box::pin(acl::answer::<R, B>(one, call, body)).await,
         Endpoint::Identity(one) => Box::pin(identity::answer::<R, B>(one, call, body)).await,
         Endpoint::Migration => Box::pin(migration::answer::<R, B>(call, body)).await,
+        Endpoint::Explain => explain::answer(call).await,
         Endpoint::Mesh => absent::mesh(),
         Endpoint::ConfigEntries => absent::config_entries(call),
         Endpoint::RaftConfiguration => operator::raft_configuration(call).await,

@@ -30,6 +30,9 @@ const HANDLERS: usize = 16;
 /// The built-in query that every agent answers with its version.
 pub const PING: &str = "ping";
 
+/// The name of the query for an agent's vitals. No release accepts it from a user, who could otherwise bypass ACLs.
+pub(crate) const VITALS_QUERY: &str = "";
+
 /// The agent's recent user events.
 #[derive(Debug)]
 pub(crate) struct UserEventStore {
@@ -70,6 +73,8 @@ pub(crate) struct EventReceiver<R: Runtime> {
     pub watches: Arc<ConfiguredWatches<R>>,
     /// `None` with `disable_remote_exec`.
     pub jobs: Option<Arc<RemoteJobs<R>>>,
+    /// Answers [`VITALS_QUERY`], given its payload.
+    pub vitals: Box<dyn Fn(&[u8]) -> QuestionReply + Send + Sync>,
 }
 
 impl<R: Runtime> EventReceiver<R> {
@@ -113,6 +118,10 @@ impl<R: Runtime> EventReceiver<R> {
         if question.name == keyring::QUESTION {
             return keyring::answer(&self.lan, question).await;
         }
+        if question.name == VITALS_QUERY {
+            let reply = (self.vitals)(&question.payload);
+            return self.lan.say(question, reply).await;
+        }
         if question.name == PING {
             let version = format!("muster {}", crate::VERSION);
             return self.lan.say(question, QuestionReply::Answer(version.into_bytes().into())).await;
@@ -146,6 +155,9 @@ pub(crate) async fn ask_everybody<R: Runtime>(lan: &GossipPool<R>, ask: Question
 /// The same on behalf of a token. Only nodes that it may read are reported and counted.
 pub(crate) async fn ask_for<R: Runtime>(rights: &Rights, lan: &GossipPool<R>, mut ask: QuestionSpec) -> Result<GossipAnswers, Denial> {
     authorize_scope(&mut ask.scope, rights)?;
+    if ask.name == VITALS_QUERY {
+        return Err(Denial::Forbidden("a query needs a name".to_owned()));
+    }
     let is_visible = |node: &NodeName| rights.allows(Resource::Node.read(), node.as_str());
     let living = lan.members().iter().filter(|member| member.status == MemberStatus::Alive && is_visible(member.name())).count();
     let mut answers = ask_everybody(lan, ask).await;

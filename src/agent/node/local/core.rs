@@ -93,6 +93,10 @@ impl<T> LocalCore<T> {
         self.sync.status()
     }
 
+    pub fn sync_obstacles(&self) -> std::collections::BTreeMap<Arc<str>, antientropy::SyncObstacle> {
+        self.sync.obstacles()
+    }
+
     /// Applies a requested change. The caller must already have written its files, except check states.
     ///
     /// Returns the registrations that may now be out of sync.

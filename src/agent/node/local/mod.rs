@@ -186,6 +186,11 @@ impl<R: Runtime> LocalAgent<R> {
         self.0.core.lock().expect("no panic while held").sync_status()
     }
 
+    /// Why registrations have not reached the catalog, by the instance's ID.
+    pub fn sync_obstacles(&self) -> BTreeMap<Arc<str>, antientropy::SyncObstacle> {
+        self.0.core.lock().expect("no panic while held").sync_obstacles()
+    }
+
     /// Cancels all runs and persists the check states.
     pub async fn rest(&self) {
         let (runs, states) = self.step(|core, now| (core.runs.take_all(), core.rest(now)));

@@ -1,0 +1,225 @@
+//! Collects the evidence for `/v1/explain/`. Rows are read with the caller's token, so the servers filter them as for
+//! any other request. `logic/explain/` draws the conclusions.
+
+mod agents;
+mod dns;
+mod lock;
+mod servers;
+
+pub(super) use agents::MAX_SURVEYS;
+
+use crate::acl::{Resource, Rights};
+use crate::agent::assembly::handle::Agent;
+use crate::agent::wire::RequestError;
+use crate::api::ApiError;
+use crate::api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
+use crate::logic::explain::{AgentEvidence, DnsRules, Inquiry, ServiceEvidence};
+use crate::logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
+use crate::model::Requester;
+use crate::runtime::{Runtime, timeout};
+use agents::VitalsQuery;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use servers::ServerTopic;
+
+/// How long a leader has to answer before a stale state is used, in the longest supported round trips.
+const PROBE_ROUND_TRIPS: u32 = 4;
+
+/// One request's access to the evidence.
+struct Collector<'a, R: Runtime> {
+    agent: &'a Agent<R>,
+    requester: &'a Requester,
+    /// Another datacenter, of which only the replicated state can be asked.
+    dc: Option<String>,
+    is_quick: bool,
+    /// How the state can be read, once that has been tried.
+    mode: Option<Result<ReadMode, String>>,
+    inquiry: Inquiry,
+}
+
+/// The pure part of a diagnosis, which may take long for a large catalog.
+type Conclusion = Box<dyn FnOnce(&mut Inquiry) + Send>;
+
+fn undecided(name: String) -> Conclusion {
+    Box::new(move |inquiry| inquiry.undecided(&name))
+}
+
+impl<R: Runtime> Agent<R> {
+    pub(super) async fn diagnose(&self, requester: &Requester, request: ExplainRequest) -> Result<Diagnosis, RequestError> {
+        let ExplainRequest { subject, is_quick, dc } = request;
+        let dc = self.router().within_rate()?.federation().other_datacenter(dc.as_deref()).map(str::to_owned);
+        if let (Some(dc), ExplainSubject::Leader | ExplainSubject::Cluster | ExplainSubject::Dns(_)) = (&dc, &subject) {
+            return Err(ApiError::bad_request(format!("dc {dc:?} must be this agent's datacenter here: ask an agent there")).into());
+        }
+        let rights = match self.subscriptions().rights(requester).await {
+            // The missing leader may be the reason why the token cannot be resolved.
+            Err(error) if !error.is_denial() && matches!(subject, ExplainSubject::Leader | ExplainSubject::Cluster) => {
+                let mut inquiry = Inquiry::new(R::wall(), Rights::UNRESTRICTED, &[]);
+                inquiry.could_not_ask(format!("the token's permissions: {error}"));
+                let servers = self.survey_servers(&mut inquiry, None, is_quick).boxed().await;
+                inquiry.explain_leader(&servers, false);
+                inquiry.diagnosis.status = inquiry.diagnosis.status.max(Severity::Unknown);
+                return Ok(inquiry.finish());
+            }
+            rights => rights?,
+        };
+        let inquiry = Inquiry::new(R::wall(), rights, &if dc.is_none() { self.lan().members() } else { Default::default() });
+        let mut collector = Collector { agent: self, requester, dc, is_quick, mode: None, inquiry };
+        let conclude = match subject {
+            ExplainSubject::Service { name, tags } => collector.service(name, tags).boxed(),
+            ExplainSubject::Node(name) => collector.node(name).boxed(),
+            ExplainSubject::Leader => collector.leader().boxed(),
+            ExplainSubject::Lock(key) => collector.lock(key).boxed(),
+            ExplainSubject::Dns(name) => collector.dns(name).boxed(),
+            ExplainSubject::Cluster => collector.cluster().boxed(),
+        };
+        let (conclude, mut inquiry) = (conclude.await?, collector.inquiry);
+        inquiry.now = R::wall();
+        let concluded = R::spawn_blocking(move || {
+            conclude(&mut inquiry);
+            inquiry.finish()
+        });
+        concluded.await.map_err(|error| RequestError::Refused(error.to_string()))
+    }
+}
+
+impl<R: Runtime> Collector<'_, R> {
+    fn require(&self, resource: Resource, name: &str) -> Result<(), ApiError> {
+        Ok(self.inquiry.rights.require(resource.read(), name)?)
+    }
+
+    /// Finds out with a tiny read whether a leader answers, so that large reads need no deadline of their own.
+    async fn probe(&self) -> Result<ReadMode, String> {
+        let limit = self.agent.config().raft.max_round_trip() * if self.is_quick { PROBE_ROUND_TRIPS / 2 } else { PROBE_ROUND_TRIPS };
+        let mut why = String::new();
+        for mode in [ReadMode::Default, ReadMode::Stale { max_age: None }] {
+            let options = ReadOptions { mode, dc: self.dc.clone(), requester: self.requester.clone(), ..ReadOptions::default() };
+            why = match timeout::<R, _>(limit, self.agent.router().read(&Query::LastChange, &options, None).boxed()).await {
+                Ok(Ok(_)) => return Ok(mode),
+                Ok(Err(refusal)) => refusal.to_string(),
+                Err(_) => format!("no server answered within {limit:?}"),
+            };
+        }
+        Err(why)
+    }
+
+    /// The rows of `query`. If there are none, the diagnosis says that `source` could not be asked.
+    fn read(&mut self, source: &'static str, query: Query) -> BoxFuture<'_, Option<Rows>> {
+        self.read_as(self.requester.clone(), source, query)
+    }
+
+    fn read_as(&mut self, requester: Requester, source: &'static str, query: Query) -> BoxFuture<'_, Option<Rows>> {
+        Box::pin(async move {
+            if self.mode.is_none() {
+                self.mode = Some(self.probe().await);
+            }
+            let read = match self.mode.clone()? {
+                Ok(mode) => {
+                    let options = ReadOptions { mode, dc: self.dc.clone(), requester, ..ReadOptions::default() };
+                    self.agent.router().read(&query, &options, None).boxed().await.map_err(|refusal| refusal.to_string())
+                }
+                Err(why) => Err(why),
+            };
+            let answered = read.map_err(|why| self.inquiry.could_not_ask(format!("{source}: {why}"))).ok()?;
+            if answered.mode != ReadMode::Default {
+                self.inquiry.used_stale(answered.last_contact);
+            }
+            Some(answered.answer.rows.into_rows())
+        })
+    }
+
+    async fn agents(&mut self, query: VitalsQuery) -> Vec<AgentEvidence> {
+        match &self.dc {
+            _ if self.is_quick => {}
+            Some(dc) => self.inquiry.could_not_ask(format!("the agents of {dc}: only an agent there can ask them")),
+            None => return self.agent.survey_agents(&mut self.inquiry, query).boxed().await,
+        }
+        Vec::new()
+    }
+
+    async fn service(&mut self, name: String, tags: Vec<String>) -> Result<Conclusion, ApiError> {
+        self.require(Resource::Service, &name)?;
+        let only_passing = self.agent.0.dns.settings().only_passing;
+        let dns = self.dns_rules().await.unwrap_or(DnsRules { only_passing, rights: Rights::UNRESTRICTED });
+        let Some(evidence) = self.service_evidence(&name, tags, dns).await else { return Ok(undecided(name)) };
+        Ok(Box::new(move |inquiry| {
+            let mut served = inquiry.explain_service(&evidence);
+            // Not a warning: many clusters do not use DNS.
+            inquiry.apply_dns_token(&evidence, &mut served, Severity::Ok);
+        }))
+    }
+
+    async fn service_evidence(&mut self, name: &str, tags: Vec<String>, dns: DnsRules) -> Option<ServiceEvidence> {
+        let name = name.to_owned();
+        // Before the catalog is read, so that an instance which is being synced is in one of the two.
+        let agents = self.agents(VitalsQuery { node: None, service: Some(name.clone()) }).await;
+        let mut unsynced: Vec<_> = agents.into_iter().flat_map(|agent| agent.vitals.unsynced).collect();
+        if self.is_quick && self.dc.is_none() && self.require(Resource::Node, self.agent.config().node_name.as_str()).is_ok() {
+            unsynced = self.agent.unsynced_rows(Some(&name));
+        }
+        let query = Query::HealthService { service: name.clone(), choice: RowFilter::default() };
+        let Rows::Instances(instances) = self.read("the catalog", query).await? else { return None };
+        let more = match instances.is_empty() {
+            true => self.read("the catalog", Query::CatalogServices { choice: RowFilter::default() }),
+            false => self.read("the history of checks", Query::HealthHistory { service: name.clone() }),
+        };
+        let (histories, others) = match more.await {
+            Some(Rows::CheckHistories(histories)) => (histories, Vec::new()),
+            Some(Rows::ServiceNames(names)) => (Vec::new(), names.into_iter().map(|(name, _)| name).collect()),
+            _ => Default::default(),
+        };
+        Some(ServiceEvidence { name, tags, instances: instances.into_vec(), histories, unsynced, others, dns })
+    }
+
+    async fn node(&mut self, name: String) -> Result<Conclusion, ApiError> {
+        self.require(Resource::Node, &name)?;
+        let Some(Rows::WholeNode(rows)) = self.read("the catalog", Query::WholeNode { node: name.clone() }).await else {
+            return Ok(undecided(name));
+        };
+        let agents = self.agents(VitalsQuery { node: Some(name.clone()), service: None }).await;
+        let others = if rows.is_none() { self.node_names().await } else { Vec::new() };
+        let changed = match rows.iter().flat_map(|rows| &rows.checks).all(|check| check.status().is_passing()) {
+            true => Default::default(),
+            false => self.server("the history of checks", ServerTopic::Node(name.clone())).await.changed,
+        };
+        Ok(Box::new(move |inquiry| inquiry.explain_node(&name, rows.as_ref(), &changed, &agents, &others)))
+    }
+
+    async fn node_names(&mut self) -> Vec<String> {
+        let Some(Rows::Nodes(nodes)) = self.read("the catalog", Query::CatalogNodes { choice: RowFilter::default() }).await else {
+            return Vec::new();
+        };
+        nodes.iter().map(|node| node.spec.name.to_string()).collect()
+    }
+
+    async fn server(&mut self, source: &str, topic: ServerTopic) -> crate::logic::explain::ServerVitals {
+        let asked = match &self.dc {
+            Some(dc) => Err(format!("only an agent in {dc} can ask for it")),
+            None => self.agent.ask_best_server(self.requester, topic).boxed().await,
+        };
+        asked.map_err(|why| self.inquiry.could_not_ask(format!("{source}: {why}"))).unwrap_or_default()
+    }
+
+    async fn leader(&mut self) -> Result<Conclusion, ApiError> {
+        let is_operator = self.require(Resource::Operator, "").is_ok();
+        let servers = self.agent.survey_servers(&mut self.inquiry, is_operator.then_some(self.requester), self.is_quick).boxed().await;
+        Ok(Box::new(move |inquiry| _ = inquiry.explain_leader(&servers, is_operator)))
+    }
+
+    async fn cluster(&mut self) -> Result<Conclusion, ApiError> {
+        self.require(Resource::Operator, "")?;
+        if self.is_quick {
+            self.inquiry.could_not_ask("the agents and the links between servers: ?quick skips them".to_owned());
+        }
+        let (agent, requester, is_quick) = (self.agent, self.requester, self.is_quick);
+        // Concurrently, because a dead server makes each wait for its timeout.
+        let mut of_servers = Inquiry::new(R::wall(), self.inquiry.rights.clone(), &[]);
+        let (servers, (agents, catalog)) = tokio::join!(biased; agent.survey_servers(&mut of_servers, Some(requester), is_quick).boxed(), async {
+            (self.agents(VitalsQuery::default()).await, self.read("the catalog", Query::WholeCatalog).await)
+        });
+        self.inquiry.diagnosis.not_asked.extend(of_servers.diagnosis.not_asked);
+        self.inquiry.diagnosis.agent_load = of_servers.diagnosis.agent_load;
+        let catalog = if let Some(Rows::WholeNodes(nodes)) = catalog { nodes } else { Vec::new() };
+        Ok(Box::new(move |inquiry| inquiry.explain_cluster(&servers, &agents, &catalog)))
+    }
+}

@@ -1,0 +1,142 @@
+//! `explain` and `doctor`: print the agent's diagnosis.
+
+use super::args::{FlagSpec, value};
+use super::call::{Action, CliCommand, Invocation};
+use super::client::{CLIENT_FLAGS, DATACENTER, QueryParams, decoded, path, unexpected};
+use super::report::{CommandResult, FORMAT, OutputFormat, Report};
+use super::table::{header, table};
+use crate::api::explain::{Diagnosis, ServerSummary, Severity};
+use crate::model::visible;
+
+pub(super) const DOCTOR: &str = "doctor";
+pub(super) const NO_ROUTE: &str = "the agent has no /v1/explain/: it must run Muster 0.3.0 or later";
+const TAG: FlagSpec = value("tag", "tag", "A tag that the instances must have. May be repeated.");
+
+pub(super) const COMMANDS: &[CliCommand] = &[
+    CliCommand {
+        name: DOCTOR,
+        arguments: "",
+        about: "Checks the whole cluster for problems, with Nagios exit codes.",
+        example: "",
+        flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(|call| Ok(doctor(call).unwrap_or_else(|error| undiagnosed(Report::failed(error))))),
+    },
+    CliCommand {
+        name: "explain dns",
+        arguments: "NAME",
+        about: "Shows why a DNS name resolves or does not.",
+        example: "web.service.consul",
+        flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(|call| explain(call, "dns", "NAME")),
+    },
+    CliCommand {
+        name: "explain leader",
+        arguments: "",
+        about: "Shows which server leads, or why none does.",
+        example: "",
+        flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(|call| call.args.no_words().and_then(|()| show(call, &fetch(call, "leader")?))),
+    },
+    CliCommand {
+        name: "explain lock",
+        arguments: "KEY",
+        about: "Shows who holds a lock, and when it will be free.",
+        example: "jobs/backup",
+        flags: || [&[FORMAT], CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(|call| explain(call, "lock", "KEY")),
+    },
+    CliCommand {
+        name: "explain node",
+        arguments: "NAME",
+        about: "Shows what is wrong with a node and its instances.",
+        example: "web-1",
+        flags: || [&[FORMAT], CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(|call| explain(call, "node", "NAME")),
+    },
+    CliCommand {
+        name: "explain service",
+        arguments: "NAME",
+        about: "Shows why the instances of a service are served or hidden.",
+        example: "-tag=v2 web",
+        flags: || [&[TAG, FORMAT], CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(|call| explain(call, "service", "NAME")),
+    },
+];
+
+/// The label, the Nagios exit code and the ANSI colour of a severity.
+pub(super) fn presentation(severity: Severity) -> (&'static str, u8, u8) {
+    match severity {
+        Severity::Ok => ("OK", 0, 2),
+        Severity::Warning => ("WARNING", 1, 3),
+        Severity::Critical => ("CRITICAL", 2, 1),
+        Severity::Unknown => ("UNKNOWN", 3, 5),
+    }
+}
+
+fn explain(call: &Invocation<'_>, subject: &str, argument: &str) -> CommandResult {
+    let name = call.args.only_word(argument)?;
+    // As `kv` and `lock` do.
+    let name = if subject == "lock" { name.trim_start_matches('/') } else { name };
+    show(call, &fetch(call, &format!("{subject}/{}", path(name)))?)
+}
+
+fn doctor(call: &Invocation<'_>) -> CommandResult {
+    call.args.no_words()?;
+    let diagnosis = fetch(call, "cluster")?;
+    Ok(Report { code: presentation(diagnosis.status).1, ..show(call, &diagnosis)? })
+}
+
+/// A failure of `doctor` itself, which a monitoring system must not take for a warning.
+pub(super) fn undiagnosed(failure: Report) -> Report {
+    Report { code: presentation(Severity::Unknown).1, ..failure }
+}
+
+fn fetch(call: &Invocation<'_>, subject: &str) -> Result<Diagnosis, String> {
+    OutputFormat::of(&call.args)?;
+    let query = call.args.values("tag").fold(QueryParams::default().with_server_flags(&call.args), |query, tag| query.with("tag", tag));
+    let answer =
+        call.client()?.send("GET", &format!("/v1/explain/{subject}"), query, Vec::new()).and_then(|response| match response.status {
+            200 => decoded(&response.body),
+            404 => Err(NO_ROUTE.to_owned()),
+            _ => Err(unexpected(&response)),
+        });
+    answer.map_err(|why| format!("Error: {}", visible(&why)))
+}
+
+fn show(call: &Invocation<'_>, diagnosis: &Diagnosis) -> CommandResult {
+    if OutputFormat::of(&call.args)? == OutputFormat::Json {
+        return Ok(Report::json(diagnosis));
+    }
+    let has_colour = call.env.stdout_is_terminal() && call.env.var("NO_COLOR").is_none();
+    let paint =
+        |severity, text: &str| if has_colour { format!("\x1b[1;3{}m{text}\x1b[0m", presentation(severity).2) } else { text.to_owned() };
+    let mut details = String::new();
+    for (at, finding) in diagnosis.findings.iter().enumerate() {
+        let label = if finding.severity == Severity::Ok { "note".to_owned() } else { presentation(finding.severity).0.to_lowercase() };
+        if at > 0 || finding.summary != diagnosis.verdict {
+            details += &format!("{} {}\n", paint(finding.severity, &format!("{label:<9}")), visible(&finding.summary));
+        }
+        if !finding.next_step.is_empty() {
+            details += &format!("  next:   {}\n", visible(&finding.next_step));
+        }
+    }
+    if diagnosis.omitted > 0 {
+        details += &format!("{} more findings are not shown.\n", diagnosis.omitted);
+    }
+    let parts = [
+        format!("{}: {}\n", paint(diagnosis.status, presentation(diagnosis.status).0), visible(&diagnosis.verdict)),
+        details,
+        diagnosis.not_asked.iter().map(|source| format!("Not checked: {}.\n", visible(source))).collect(),
+        if diagnosis.servers.is_empty() { String::new() } else { server_table(&diagnosis.servers) },
+    ];
+    Ok(Report::text(parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")))
+}
+
+pub(super) fn server_table(servers: &[ServerSummary]) -> String {
+    let rows = servers.iter().map(|server| {
+        let lag = server.lag.map_or("-".to_owned(), |lag| lag.to_string());
+        let fsync = server.fsync_micros.map_or("-".to_owned(), |micros| format!("{:.1} ms", micros as f64 / 1_000.0));
+        [server.name.clone(), server.role.clone(), lag, fsync, server.version.clone(), server.address.clone()]
+    });
+    table(&[header(["Server", "Role", "Lag", "fsync", "Release", "Address"])].into_iter().chain(rows).collect::<Vec<_>>())
+}

@@ -1,0 +1,42 @@
+//! Why registrations have not reached the catalog.
+
+use super::interface::WriteSubject;
+use super::machine::AntiEntropy;
+use crate::acl::Denial;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A reason travels in a gossip packet.
+const MAX_REASON_BYTES: usize = 200;
+
+/// Why a write has not been applied, worst first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum SyncObstacle {
+    Denied,
+    Rejected(String),
+    Unanswered,
+    Pending,
+}
+
+impl AntiEntropy {
+    /// The worst obstacle of each instance and its checks, by ID. The node and its checks have the empty ID.
+    pub(crate) fn obstacles(&self) -> BTreeMap<Arc<str>, SyncObstacle> {
+        let owner = |subject: &WriteSubject| match subject {
+            WriteSubject::Node => Arc::default(),
+            WriteSubject::Service(id) => id.clone(),
+            WriteSubject::Check(id) => {
+                self.view.checks.get(id).map(|check| check.definition.service_id.as_str().into()).unwrap_or_default()
+            }
+        };
+        let unwritten = self.view.services.keys().filter(|id| self.beliefs.services.get(*id).and_then(|belief| belief.row()).is_none());
+        let mut obstacles: BTreeMap<_, _> = unwritten.map(|id| (id.clone(), SyncObstacle::Pending)).collect();
+        let held_node = (self.held.node || !self.held.checks.is_empty()).then(Arc::default);
+        obstacles.extend(self.held.services.keys().cloned().chain(held_node).map(|id| (id, SyncObstacle::Unanswered)));
+        obstacles.extend(self.refused.iter().map(|(subject, reason)| match Denial::is_text_of(reason) {
+            true => (owner(subject), SyncObstacle::Denied),
+            false => (owner(subject), SyncObstacle::Rejected(reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].to_owned())),
+        }));
+        obstacles
+    }
+}

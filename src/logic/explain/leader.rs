@@ -1,0 +1,222 @@
+//! Which server leads, or why none does. Each server is asked directly, so this needs no leader.
+
+use super::words::{argument, counted, listed, rfc3339, since, span};
+use super::{Inquiry, ServerVitals};
+use crate::api::explain::{ServerSummary, Severity};
+use crate::model::{Index, NodeId, majority};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+pub(crate) const SLOW_LINK: Duration = Duration::from_millis(100);
+const SLOW_DISK: Duration = Duration::from_millis(100);
+/// Twice the longest supported round trip.
+const MAX_BEHIND: Duration = Duration::from_secs(2);
+
+/// A server that gossip or a Raft configuration lists.
+#[derive(Debug, Clone)]
+pub(crate) struct ServerEvidence {
+    pub id: NodeId,
+    pub name: String,
+    pub address: SocketAddr,
+    pub version: String,
+    pub is_alive: bool,
+    /// Its `bootstrap_expect`.
+    pub expect: u32,
+    /// Or why it did not respond.
+    pub opinion: Result<RaftOpinion, String>,
+    pub vitals: Option<ServerVitals>,
+}
+
+/// The leader and the voters, as one server knows them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RaftOpinion {
+    pub leader: Option<NodeId>,
+    pub voters: BTreeSet<NodeId>,
+    /// The index of the configuration.
+    pub index: Index,
+}
+
+impl ServerEvidence {
+    fn leader(&self) -> Option<NodeId> {
+        self.opinion.as_ref().ok()?.leader
+    }
+}
+
+impl Inquiry {
+    /// Without `is_detailed` it tells only what `/v1/status/` and errors tell anyone. Returns the failure tolerance if
+    /// there is a leader.
+    pub fn explain_leader(&mut self, servers: &[ServerEvidence], is_detailed: bool) -> Option<usize> {
+        let followers = |leader: &ServerEvidence| servers.iter().filter(|server| server.leader() == Some(leader.id)).count();
+        let voters_of = |server: &ServerEvidence| server.opinion.as_ref().ok().map(|opinion| (opinion.index, opinion.voters.clone()));
+        let claimant = servers.iter().filter(|server| followers(server) > 0).max_by_key(|server| followers(server));
+        let voters = claimant.and_then(voters_of).or_else(|| servers.iter().filter_map(voters_of).max()).unwrap_or_default().1;
+        // Followers still name a leader for a moment after it has stepped down.
+        let leader = claimant.filter(|server| server.opinion.is_err() || server.leader() == Some(server.id));
+        let responding = servers.iter().filter(|server| voters.contains(&server.id) && server.opinion.is_ok());
+        let count = responding.filter(|server| leader.is_none_or(|leader| server.leader() == Some(leader.id))).count();
+        if is_detailed {
+            servers.iter().for_each(|server| self.judge_server(server, leader));
+            self.judge_links(servers);
+            self.diagnosis.servers = servers.iter().map(|server| summary(server, leader, &voters)).collect();
+        } else {
+            self.could_not_ask("the servers' names, links and disks: they need a token with operator:read".to_owned());
+        }
+        let Some(leader) = leader else {
+            self.explain_no_leader(servers, count, voters.len());
+            return None;
+        };
+        let is_apart =
+            |server: &&ServerEvidence| voters_of(server).is_some_and(|(_, own)| own.contains(&server.id) && own.is_disjoint(&voters));
+        let apart: Vec<_> = servers.iter().filter(|server| is_detailed && server.leader().is_some()).filter(is_apart).collect();
+        if !apart.is_empty() {
+            self.add(
+                Severity::Critical,
+                "split-cluster",
+                format!("A second cluster with its own leader has formed: {}.", listed(apart.iter().map(|one| &one.name))),
+            )
+            .advise("Save a snapshot of both. Restart the servers of one with an empty data_dir and without bootstrap.");
+        }
+        let name = if is_detailed { leader.name.clone() } else { leader.address.to_string() };
+        let when = since(leader.vitals.as_ref().and_then(|vitals| vitals.leader_since), self.now);
+        let share = format!("{count} of {}", counted(voters.len(), "voter"));
+        let tolerance = count.saturating_sub(majority(voters.len()));
+        let status = self.worst().max(if count < voters.len() { Severity::Warning } else { Severity::Ok });
+        match leader.opinion.is_ok() && count >= majority(voters.len()) {
+            true => self.conclude(status, format!("{name} is the leader{when}, with {share}. The failure tolerance is {tolerance}.")),
+            false => self.conclude(status, format!("{name} was the leader a moment ago, but this agent reaches only {share}.")),
+        }
+        Some(tolerance)
+    }
+
+    fn explain_no_leader(&mut self, servers: &[ServerEvidence], responding: usize, voters: usize) {
+        let present = servers.iter().filter(|server| server.opinion.is_ok());
+        let expected: BTreeSet<u32> = present.clone().map(|server| server.expect).filter(|expect| *expect > 0).collect();
+        let (code, verdict, next_step) = match (present.count(), Vec::from_iter(expected).as_slice()) {
+            _ if servers.is_empty() => (
+                "no-servers",
+                "No leader is known: this agent knows no server.".to_owned(),
+                "Check retry_join, the gossip key and the gossip port. 'muster members' lists whom this agent has joined.",
+            ),
+            (0, _) => (
+                "no-servers",
+                format!("No leader is known: 0 of {} respond to this agent.", counted(servers.len(), "server")),
+                "Start the servers. If they run, check this agent's TLS settings and its path to their RPC port.",
+            ),
+            (joined, expected) if voters == 0 => {
+                let why = match expected {
+                    [] => "no server has bootstrap_expect".to_owned(),
+                    [expect] => format!("bootstrap_expect is {expect}, with {} joined", counted(joined, "server")),
+                    values => format!("the servers disagree on bootstrap_expect ({})", listed(values.iter().map(u32::to_string))),
+                };
+                let next_step = "Give all servers the same bootstrap_expect, start that many, and check their retry_join.";
+                ("not-bootstrapped", format!("There is no leader, because the cluster has not formed: {why}."), next_step)
+            }
+            _ if responding < majority(voters) => (
+                "no-quorum",
+                format!("There is no leader: the quorum is {}, and this agent reaches {responding} of {voters} voters.", majority(voters)),
+                "Start or reconnect the missing servers. If they are lost, see 'Recover from a lost majority' in docs/operations.md.",
+            ),
+            _ => (
+                "election",
+                format!("There is no leader, although {responding} of {voters} voters respond: an election is under way."),
+                "Ask again in a few seconds. If it lasts, check the links between the servers and their disks.",
+            ),
+        };
+        self.add(Severity::Critical, code, verdict.clone()).advise(next_step);
+        self.conclude(Severity::Critical, verdict);
+    }
+
+    fn judge_server(&mut self, server: &ServerEvidence, leader: Option<&ServerEvidence>) {
+        let (name, vitals) = (&server.name, server.vitals.clone().unwrap_or_default());
+        if let Err(why) = &server.opinion {
+            let gossip = if server.is_alive { "Gossip still shows it alive" } else { "It has failed in gossip too" };
+            self.add(
+                Severity::Warning,
+                "server-unreachable",
+                format!("Server {name} at {} is unreachable ({why}). {gossip}.", server.address),
+            )
+            .about(name, "")
+            .advise(format!("Start it, or check its RPC port. If it is gone for good, run 'muster force-leave {}'.", argument(name)));
+        } else if server.leader().is_none() && (leader.is_some() || vitals.behind.is_some()) {
+            let began = vitals
+                .behind
+                .map(|age| crate::model::Timestamp::from_unix_nanos(self.now.as_unix_nanos().saturating_sub(age.as_nanos() as u64)));
+            self.add(
+                Severity::Warning,
+                "server-leaderless",
+                format!("Server {name} responds, but has had no leader{}.", since(began, self.now)),
+            )
+            .about(name, "")
+            .began(began)
+            .advise(if leader.is_some() { "Check its link to the leader, and its log." } else { "" });
+        } else if let Some(behind) = vitals.behind.filter(|behind| *behind > MAX_BEHIND) {
+            self.add(Severity::Warning, "server-lagging", format!("Server {name} lags {} behind the leader.", span(behind)))
+                .about(name, "")
+                .advise("Check its disk, its CPU and its link to the leader.");
+        }
+        if let Some(fsync) = vitals.fsync.filter(|fsync| *fsync >= SLOW_DISK) {
+            self.add(
+                Severity::Warning,
+                "slow-disk",
+                format!("Server {name} has a slow disk: the median of its recent fsyncs is {}.", span(fsync)),
+            )
+            .about(name, "")
+            .advise("Every write waits for a quorum's disks. Move data_dir to an SSD that no other program saturates.");
+        }
+    }
+
+    /// One finding for each pair of responding servers whose link is down or slow.
+    fn judge_links(&mut self, servers: &[ServerEvidence]) {
+        let mut links = BTreeMap::new();
+        for (from, vitals) in servers.iter().filter_map(|server| Some((&server.name, server.vitals.as_ref()?))) {
+            for (to, link) in vitals.links.iter().filter(|(to, _)| servers.iter().any(|one| one.name == **to && one.opinion.is_ok())) {
+                let seen = (link, from, to, &vitals.link_advice);
+                let worst = links.entry((from.min(to), from.max(to))).or_insert(seen);
+                *worst = seen.max(*worst);
+            }
+        }
+        for (link, from, to, advice) in links.into_values() {
+            let (code, summary, next_step) = match link {
+                Ok(time) if *time < SLOW_LINK => continue,
+                Ok(time) => (
+                    "slow-link",
+                    format!("The link between {from} and {to} is slow: a round trip takes {}.", span(*time)),
+                    advice.as_ref().map_or("Every write waits for a round trip to a quorum. Check the link's load.".to_owned(), |text| {
+                        format!("On {from}, {text}.")
+                    }),
+                ),
+                Err(why) => (
+                    "link-down",
+                    format!("Server {from} cannot reach {to} ({why}), although this agent can."),
+                    "Check the firewall, the routes and the TLS settings between them.".to_owned(),
+                ),
+            };
+            self.add(Severity::Warning, code, summary).advise(next_step);
+        }
+    }
+}
+
+fn summary(server: &ServerEvidence, leader: Option<&ServerEvidence>, voters: &BTreeSet<NodeId>) -> ServerSummary {
+    let (vitals, voter, leads) = (server.vitals.as_ref(), voters.contains(&server.id), server.leader() == Some(server.id));
+    let role = match server.leader() {
+        _ if server.opinion.is_err() => "unreachable",
+        None => "leaderless",
+        Some(_) if leads => "leader",
+        Some(_) if voter => "follower",
+        Some(_) => "non-voter",
+    };
+    ServerSummary {
+        name: server.name.clone(),
+        id: server.id.to_string(),
+        address: server.address.to_string(),
+        role: role.to_owned(),
+        voter,
+        reachable: server.opinion.is_ok(),
+        version: server.version.clone(),
+        leader_since: vitals.and_then(|vitals| vitals.leader_since).filter(|_| leads).map(rfc3339),
+        lag: if leads { Some(0) } else { leader.and_then(|leader| leader.vitals.as_ref()?.lags.get(&server.name).copied()) },
+        fsync_micros: vitals.and_then(|vitals| vitals.fsync).map(|time| time.as_micros() as u64),
+        load: vitals.map(|vitals| vitals.load),
+    }
+}

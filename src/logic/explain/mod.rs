@@ -1,0 +1,128 @@
+//! Turns evidence into a [`Diagnosis`]. `agent/assembly/explain/` collects it, already filtered for the token.
+//!
+//! Nothing here learns whether ACLs removed a row. A hint about permissions follows from [`Rights`] alone, so it is the
+//! same whether or not something is hidden.
+
+mod checks;
+mod dns;
+mod doctor;
+mod leader;
+mod lock;
+mod node;
+mod service;
+mod vitals;
+mod words;
+
+pub(crate) use dns::DnsTarget;
+pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
+pub(crate) use lock::{LockEvidence, semaphore_of};
+pub(crate) use service::{DnsRules, ServiceEvidence};
+pub(crate) use vitals::{AgentEvidence, AgentVitals, Exposure, LockTimers, ServerVitals, UnsyncedRow};
+pub(crate) use words::listed;
+
+use crate::acl::{Resource, Rights};
+use crate::api::explain::{Diagnosis, Finding, Severity};
+use crate::gossip::{Member, MemberStatus};
+use crate::model::Timestamp;
+use crate::state::nodes::fold;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const MAX_FINDINGS: usize = 100;
+
+/// A diagnosis in the making, with the evidence that all subjects share.
+pub(crate) struct Inquiry {
+    pub now: Timestamp,
+    pub rights: Rights,
+    /// The gossip members that the token may read, by folded name.
+    pub members: BTreeMap<Arc<str>, Member>,
+    pub diagnosis: Diagnosis,
+}
+
+impl Inquiry {
+    pub fn new(now: Timestamp, rights: Rights, members: &[Member]) -> Inquiry {
+        let is_visible = |one: &&Member| one.status != MemberStatus::None && rights.allows(Resource::Node.read(), one.name().as_str());
+        let members = members.iter().filter(is_visible).map(|one| (fold(one.name().as_str()), one.clone())).collect();
+        Inquiry { now, rights, members, diagnosis: Diagnosis::default() }
+    }
+
+    /// Records that rows come from a server that last had a leader `age` ago.
+    pub fn used_stale(&mut self, age: Duration) {
+        self.diagnosis.stale_millis = self.diagnosis.stale_millis.max(Some(age.as_millis() as u64));
+    }
+
+    pub fn could_not_ask(&mut self, source: String) {
+        if !self.diagnosis.not_asked.contains(&source) {
+            self.diagnosis.not_asked.push(source);
+        }
+    }
+
+    /// The verdict if the rows about `name` could not be read.
+    pub fn undecided(&mut self, name: &str) {
+        self.add(Severity::Unknown, "no-evidence", "No server answered the read.".to_owned()).advise("Run 'muster explain leader'.");
+        self.conclude(Severity::Unknown, format!("The state of {name} is unknown."));
+    }
+
+    fn add(&mut self, severity: Severity, code: &str, summary: String) -> &mut Finding {
+        self.diagnosis.findings.push_mut(Finding { severity, code: code.to_owned(), summary, ..Finding::default() })
+    }
+
+    fn conclude(&mut self, status: Severity, verdict: String) {
+        (self.diagnosis.status, self.diagnosis.verdict) = (status, verdict);
+    }
+
+    fn worst(&self) -> Severity {
+        self.diagnosis.findings.iter().map(|finding| finding.severity).max().unwrap_or_default()
+    }
+
+    /// Says that rows of `resource` may be missing, if the token's rules allow that. Returns whether they do.
+    fn hint_at_hidden(&mut self, resource: Resource, effect: &str) -> bool {
+        let is_limited = !self.rights.reads_all(resource);
+        if is_limited {
+            let summary = format!("The token does not have {} on every {}: {effect}.", resource.read(), resource.as_str());
+            self.add(Severity::Ok, "limited-token", summary)
+                .advise(format!("To see all, use a token with {}_prefix \"\" {{ policy = \"read\" }}.", resource.as_str()));
+        }
+        is_limited
+    }
+
+    pub fn finish(mut self) -> Diagnosis {
+        if let Some(millis) = self.diagnosis.stale_millis {
+            let age = words::span(Duration::from_millis(millis));
+            self.could_not_ask(format!("the leader: this is a server's state of {age} ago; see 'muster explain leader'"));
+        }
+        let mut diagnosis = self.diagnosis;
+        if diagnosis.stale_millis.is_some() {
+            diagnosis.status = diagnosis.status.max(Severity::Unknown);
+        }
+        diagnosis.findings.sort_by_key(|finding| Reverse(finding.severity));
+        diagnosis.omitted += diagnosis.findings.len().saturating_sub(MAX_FINDINGS);
+        diagnosis.findings.truncate(MAX_FINDINGS);
+        Diagnosis { time: words::rfc3339(self.now), ..diagnosis }
+    }
+}
+
+impl Finding {
+    fn advise(&mut self, next_step: impl Into<String>) -> &mut Finding {
+        self.next_step = next_step.into();
+        self
+    }
+
+    /// `service_id` is empty for the node itself.
+    fn about(&mut self, node: &str, service_id: &str) -> &mut Finding {
+        (self.node, self.service_id) = (Some(node.to_owned()), Some(service_id.to_owned()).filter(|id| !id.is_empty()));
+        self
+    }
+
+    fn began(&mut self, at: Option<Timestamp>) -> &mut Finding {
+        self.since = at.map(words::rfc3339);
+        self
+    }
+}
+
+/// Muster's release, from a member's tag `build`.
+pub(crate) fn release_of(member: &Member) -> &str {
+    member.tag("build").and_then(|build| build.rsplit(':').next()).unwrap_or_default()
+}

@@ -1,0 +1,75 @@
+//! The health of one node, from gossip, the catalog and its own agent.
+
+use super::checks::revive;
+use super::words::{counted, suggestion};
+use super::{AgentEvidence, Inquiry};
+use crate::acl::Resource;
+use crate::api::explain::Severity;
+use crate::gossip::MemberStatus;
+use crate::logic::local::NODE_MAINTENANCE;
+use crate::logic::query::WholeNode;
+use crate::model::Timestamp;
+use crate::state::checks::SERF_HEALTH;
+use crate::state::nodes::fold;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Inquiry {
+    /// `changed` has the time of each check's last status change, and `others` the names of all nodes.
+    pub fn explain_node(
+        &mut self,
+        name: &str,
+        rows: Option<&WholeNode>,
+        changed: &BTreeMap<String, Timestamp>,
+        agents: &[AgentEvidence],
+        others: &[String],
+    ) {
+        let gossip = self.members.get(&fold(name)).map(|member| member.status);
+        self.judge_agents(agents);
+        let Some(rows) = rows else { return self.explain_unlisted_node(name, gossip, others) };
+        let failed = || rows.checks.iter().filter(|check| check.status().is_critical());
+        let (is_dead, hidden) =
+            (failed().any(|check| check.id() == SERF_HEALTH), failed().map(|check| check.service_id()).collect::<BTreeSet<_>>());
+        for check in rows.checks.iter().filter(|check| !check.status().is_passing() && (!is_dead || check.id() == SERF_HEALTH)) {
+            let subject = if check.service_id().is_empty() { "Every instance" } else { check.service_id() };
+            let effect = if check.status().is_critical() { "is hidden" } else { "is not in ?passing queries" };
+            self.blame(check, &format!("{subject} {effect}"), changed.get(check.id()).copied());
+        }
+        let state = match gossip {
+            _ if is_dead => "is dead or unreachable",
+            Some(MemberStatus::Failed) => {
+                self.add(Severity::Critical, "node-dead", format!("Gossip shows that {name} has failed, but no leader has recorded that."))
+                    .about(name, "")
+                    .advise(revive(name));
+                "is dead or unreachable"
+            }
+            _ if failed().any(|check| check.id() == NODE_MAINTENANCE) => "is in maintenance",
+            Some(MemberStatus::Leaving | MemberStatus::Left) => "is leaving",
+            None if rows.checks.iter().all(|check| check.id() != SERF_HEALTH) => "is an external node without an agent",
+            _ => "is alive",
+        };
+        self.hint_at_hidden(Resource::Service, "instances of other services are not counted");
+        let served = rows.services.iter().filter(|service| !hidden.contains("") && !hidden.contains(service.id())).count();
+        self.conclude(self.worst(), format!("{name} {state}, with {served} of {} served.", counted(rows.services.len(), "instance")));
+    }
+
+    fn explain_unlisted_node(&mut self, name: &str, gossip: Option<MemberStatus>, others: &[String]) {
+        let (code, verdict, next_step) = match gossip {
+            Some(MemberStatus::Alive) => (
+                "not-in-catalog",
+                format!("{name} is alive, but not in the catalog."),
+                "The leader adds it. Run 'muster explain leader', and look for a conflict of node IDs in the leader's log.".to_owned(),
+            ),
+            Some(MemberStatus::Failed) => ("node-dead", format!("{name} is dead or unreachable."), revive(name)),
+            Some(MemberStatus::Leaving | MemberStatus::Left) => {
+                ("node-left", format!("{name} has left the cluster."), "To bring it back, start its agent with retry_join.".to_owned())
+            }
+            Some(MemberStatus::None) | None => (
+                "not-registered",
+                format!("No node is named {name}.{}", suggestion(name, others)),
+                "Check the name, and the retry_join and log of its agent.".to_owned(),
+            ),
+        };
+        self.add(Severity::Critical, code, verdict.clone()).advise(next_step);
+        self.conclude(Severity::Critical, verdict);
+    }
+}

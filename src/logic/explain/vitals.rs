@@ -1,0 +1,121 @@
+//! What agents and servers report about themselves. It travels as JSON, so that a release can add fields.
+
+use crate::api::explain::LoadCounters;
+use crate::config::{AclSettings, Config, DefaultPolicy};
+use crate::logic::antientropy::SyncObstacle;
+use crate::model::{Timestamp, duration};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// An agent's response to the gossip query.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct AgentVitals {
+    pub clock: Timestamp,
+    /// The values of the configuration keys that should be the same on all agents that have them.
+    pub settings: BTreeMap<String, String>,
+    pub exposures: Vec<Exposure>,
+    /// When its certificate and its CA expire, if they are from files.
+    pub expiry: [Option<Timestamp>; 2],
+    /// When its certificate from the built-in CA expires, if the renewal is overdue.
+    pub overdue: Option<Timestamp>,
+    /// The free and the usable bytes of the disk with `data_dir`.
+    pub disk: Option<(u64, u64)>,
+    /// As many as fit into the response.
+    pub unsynced: Vec<UnsyncedRow>,
+}
+
+/// A registration that differs from its row in the catalog.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct UnsyncedRow {
+    pub obstacle: SyncObstacle,
+    /// Filled in by the receiver.
+    #[serde(skip)]
+    pub node: String,
+    /// The instance's ID; empty for the node and its checks.
+    pub id: String,
+    /// Empty also if the instance was deregistered.
+    pub service: String,
+}
+
+/// A listener beyond loopback that lacks a protection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Exposure {
+    Scripts,
+    Api,
+    Http,
+    Rpc,
+    Gossip,
+    /// A kind that a later release has added.
+    #[serde(other)]
+    Other,
+}
+
+impl AgentVitals {
+    /// The part that follows from the configuration.
+    pub fn configured(config: &Config, acl: &AclSettings, encrypts_gossip: bool) -> AgentVitals {
+        let (listen, gossip) = (&config.listen, &config.gossip_lan);
+        let is_open = |addresses: &[SocketAddr]| addresses.iter().any(|address| !address.ip().is_loopback());
+        let admits_anyone = is_open(&listen.http) || is_open(&listen.https) && !config.tls.https.verify_incoming;
+        let has_open_api = admits_anyone && !(acl.enabled && acl.default_policy == DefaultPolicy::Deny);
+        let runs_programs = config.check_tuning.scripts == crate::config::ScriptChecks::All || !config.disable_remote_exec;
+        let exposures = [
+            (Exposure::Scripts, has_open_api && runs_programs),
+            (Exposure::Api, has_open_api),
+            (Exposure::Http, is_open(&listen.http)),
+            (Exposure::Rpc, config.server && is_open(listen.rpc.as_slice()) && !config.tls.rpc.verify_incoming),
+            (Exposure::Gossip, is_open(&[listen.serf_lan]) && !encrypts_gossip),
+        ];
+        let settings = [
+            ("performance.raft_multiplier", config.server.then(|| config.raft.multiplier.to_string())),
+            ("gossip_lan.probe_interval", Some(duration::format(gossip.probe_interval))),
+            ("gossip_lan.probe_timeout", Some(duration::format(gossip.probe_timeout))),
+            ("gossip_lan.gossip_interval", Some(duration::format(gossip.gossip_interval))),
+            ("gossip_lan.suspicion_mult", Some(gossip.suspicion_mult.to_string())),
+            ("acl.enabled", Some(acl.enabled.to_string())),
+            ("acl.default_policy", acl.enabled.then(|| acl.default_policy.as_str().to_owned())),
+        ];
+        AgentVitals {
+            settings: settings.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
+            exposures: exposures.into_iter().filter_map(|(kind, applies)| applies.then_some(kind)).collect(),
+            ..AgentVitals::default()
+        }
+    }
+}
+
+/// An agent's response, with the asker's clock before and after it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AgentEvidence {
+    pub node: String,
+    pub vitals: AgentVitals,
+    pub between: [Timestamp; 2],
+}
+
+/// A server's response to the RPC. Only the fields that were asked for are filled.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ServerVitals {
+    pub leader_since: Option<Timestamp>,
+    /// How long ago it last had everything that a leader had committed.
+    pub behind: Option<Duration>,
+    /// On the leader: the entries by which each server trails, by name.
+    pub lags: BTreeMap<String, u64>,
+    pub fsync: Option<Duration>,
+    /// The round trip to each other server by name, or why it does not respond.
+    pub links: BTreeMap<String, Result<Duration, String>>,
+    /// What to do about a round trip beyond the supported one.
+    pub link_advice: Option<String>,
+    pub load: LoadCounters,
+    pub lock: Option<LockTimers>,
+    /// When each check of a node last changed its status.
+    pub changed: BTreeMap<String, Timestamp>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct LockTimers {
+    pub is_delayed: bool,
+    /// The rest of the lock-delay, or of the holder's TTL. Only the leader knows it.
+    pub left: Option<Duration>,
+}
