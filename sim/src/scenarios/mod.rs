@@ -6,6 +6,7 @@ pub mod catalog;
 pub mod changes;
 pub mod chaos;
 pub mod containers;
+pub mod diagnosis;
 pub mod disks;
 pub mod etcd;
 pub mod everything;
@@ -133,6 +134,10 @@ pub const ALL: &[Scenario] = &[
         .about("a live migration from a second cluster, under crashes, power loss and partitions"),
     with_script("secure", |_| Box::pin(secure::secure()))
         .about("a -secure cluster forms, rotates its CA and revokes a node, under crashes, power loss and partitions"),
+    with_script("auto-join", |_| Box::pin(joining::auto_join()))
+        .about("agents find each other through cloud APIs that page, throttle and fail"),
+    with_script("diagnosis", |_| Box::pin(diagnosis::diagnosis()))
+        .about("doctor and explain name each drawn fault, and nothing once it has ended"),
     with_script("outage", |_| Box::pin(outage::outage()))
         .about("servers are down for a minute: an agent's own checks still apply, and a watch fires as soon as they are back"),
     with_script("federation", |_| Box::pin(federation(None)))

@@ -1,9 +1,11 @@
 //! Scenarios about joining: bootstrap, replaced nodes and moved disks.
 
+mod auto_join;
 mod founding;
 mod moves;
 mod replaced;
 
+pub use auto_join::auto_join;
 pub use founding::founding;
 pub use moves::moves;
 pub use replaced::replaced;

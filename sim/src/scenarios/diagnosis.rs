@@ -1,0 +1,143 @@
+//! `doctor` and `explain` name each drawn fault while it lasts, and report nothing once it has ended.
+
+use crate::harness::dns::{self, DNS, DnsTransport};
+use crate::harness::script::{configure, eventually, insist, plan, request};
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
+use crate::world::runtime::KernelWait;
+use hyper::Method;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
+/// No fault strikes this agent.
+const ASKED: HostId = HostId(11);
+/// Runs the only instance of `web`.
+const WORKER: HostId = HostId(12);
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Simulated hosts have no loopback listeners, and only some runs have TLS and ACLs.
+const OPEN_PORTS: [&str; 4] = ["open-api", "plaintext-http", "open-rpc", "open-gossip"];
+const HOUR_NANOS: i64 = 3_600_000_000_000;
+const ROUNDS: u64 = 4;
+
+/// Injects one fault at a time.
+pub async fn diagnosis() -> Findings {
+    Findings::of_script("Y1-faults-are-named", simulate().await)
+}
+
+async fn simulate() -> Result<u64, String> {
+    let plan = plan(&SERVERS, &[ASKED, WORKER], &[]);
+    // A removed server is another fault than an unreachable one.
+    SERVERS.into_iter().for_each(|host| configure(host, "autopilot", json!({"cleanup_dead_servers": false})));
+    let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan), Prng::new(plan.seed, "diagnosis", 0));
+    let service = json!({"Name": "web", "Port": 80, "Tags": ["blue"], "Check": {"CheckID": "up", "TTL": "24h", "Status": "passing"}});
+    insist(WORKER, Method::PUT, "/v1/agent/service/register", &service).await?;
+    eventually(TIMEOUT, async || match explained("cluster").await?["Servers"].as_array() {
+        Some(servers) if servers.iter().filter(|server| server["Voter"] == true).count() == SERVERS.len() => Ok(()),
+        _ => Err("the cluster has not formed".to_owned()),
+    })
+    .await?;
+    for _ in 0..ROUNDS {
+        finds("cluster", None).await?;
+        strike_host(&cluster, &mut rng).await?;
+        finds("cluster", None).await?;
+        strike_instance(&mut rng).await?;
+    }
+    strike_lock().await.map(|()| 2 * ROUNDS + 1)
+}
+
+async fn explained(subject: &str) -> Result<Value, String> {
+    match request(ASKED, Method::GET, &format!("explain/{subject}"), &Value::Null).await? {
+        (200, diagnosis) => Ok(diagnosis),
+        other => Err(format!("{subject} is answered with {other:?}")),
+    }
+}
+
+/// Waits for a problem with this code that mentions this text, or with `None` for no problem and no gap.
+async fn finds(subject: &str, expected: Option<(&str, &str)>) -> Result<(), String> {
+    eventually(TIMEOUT, async || {
+        let diagnosis = explained(subject).await?;
+        let findings = diagnosis["Findings"].as_array().into_iter().flatten();
+        let mut problems = findings.filter(|one| one["Severity"] != "ok" && OPEN_PORTS.iter().all(|code| one["Code"] != *code));
+        let is_right = match expected {
+            Some((code, text)) => problems.any(|one| one["Code"] == code && one["Summary"].to_string().contains(text)),
+            None => problems.count() == 0 && diagnosis["NotAsked"] == json!([]),
+        };
+        if is_right { Ok(()) } else { Err(format!("{subject} should show {expected:?}, and shows {diagnosis}")) }
+    })
+    .await
+}
+
+async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
+    let one = *rng.pick(&SERVERS);
+    let (other, at, slow) = (HostId(one.0 % 3 + 1), FaultTarget::At(one), Duration::from_millis(150));
+    let faults = [
+        (Fault::Crash(at, Crash::Power), "server-unreachable", one.to_string()),
+        (Fault::Freeze(at), "no-tolerance", String::new()),
+        (Fault::Blackout(vec![one, other]), "no-quorum", "1 of 3".to_owned()),
+        (Fault::Blackout(SERVERS.to_vec()), "no-servers", "0 of 3".to_owned()),
+        (Fault::Unlink(one, other), "link-down", other.to_string()),
+        (Fault::Slow(slow..slow + slow / 10), "slow-link", one.to_string()),
+        (Fault::SlowDisk(at, slow * 3), "slow-disk", one.to_string()),
+        (Fault::Isolate(FaultTarget::At(WORKER)), "node-dead", WORKER.to_string()),
+    ];
+    let Some((fault, code, text)) = faults.get(rng.below(faults.len() as u64 + 1) as usize) else {
+        cluster.nodes.step_wall(WORKER, HOUR_NANOS);
+        finds("cluster", Some(("clock-skew", &format!("{WORKER} is")))).await?;
+        cluster.nodes.step_wall(WORKER, -HOUR_NANOS);
+        return Ok(());
+    };
+    let active = cluster.faults.inject(fault, cluster.leader());
+    finds("cluster", Some((code, text))).await?;
+    match *code {
+        "node-dead" => finds(&format!("node/{WORKER}"), Some((code, text))).await?,
+        "no-servers" => finds("service/web", Some(("no-evidence", ""))).await?,
+        _ => {}
+    }
+    cluster.faults.heal(active);
+    Ok(())
+}
+
+async fn strike_instance(rng: &mut Prng) -> Result<(), String> {
+    let (begin, end, code) = *rng.pick(&[
+        ("check/fail/up?note=drawn", "check/pass/up", "check-failing"),
+        ("check/warn/up?note=drawn", "check/pass/up", "check-warning"),
+        ("maintenance?enable=true&reason=drawn", "maintenance?enable=false", "node-maintenance"),
+        ("service/maintenance/web?enable=true&reason=drawn", "service/maintenance/web?enable=false", "service-maintenance"),
+    ]);
+    insist(WORKER, Method::PUT, &format!("/v1/agent/{begin}"), &Value::Null).await?;
+    for subject in ["service/web".to_owned(), format!("node/{WORKER}")] {
+        finds(&subject, Some((code, "(drawn)"))).await?;
+    }
+    for name in ["web.service.consul", "blue.web.service.consul", "red.web.service.consul", "db.service.consul", "web.query.consul"] {
+        // DNS may be stale for a moment.
+        eventually(Duration::from_secs(10), async || {
+            let answer = dns::ask(ASKED.addr(DNS), name, DnsTransport::Udp, rng, Duration::from_secs(5)).await?;
+            let (resolves, verdict) =
+                (answer.is_some_and(|answer| !answer.targets.is_empty()), explained(&format!("dns/{name}")).await?["Verdict"].to_string());
+            if resolves == verdict.contains("resolves to") { Ok(()) } else { Err(format!("DNS contradicts {verdict}")) }
+        })
+        .await?;
+    }
+    insist(WORKER, Method::PUT, &format!("/v1/agent/{end}"), &Value::Null).await.map(drop)
+}
+
+/// A lock that is called free must be available.
+async fn strike_lock() -> Result<(), String> {
+    let acquire = async || {
+        let session = insist(ASKED, Method::PUT, "/v1/session/create", &json!({"TTL": "60s", "LockDelay": "20s"})).await?;
+        let id = session["ID"].as_str().unwrap_or_default().to_owned();
+        let is_held = insist(ASKED, Method::PUT, &format!("/v1/kv/job?acquire={id}"), &Value::Null).await? == true;
+        let verdict = explained("lock/job").await?["Verdict"].to_string();
+        if is_held && verdict.contains(&id) {
+            Ok(())
+        } else {
+            Err(format!("session {id} holds the free lock: {is_held}; the verdict is {verdict}"))
+        }
+    };
+    acquire().await?;
+    KernelWait::after(Duration::from_secs(30)).await;
+    finds("lock/job", Some(("lock-delay", ""))).await?;
+    finds("lock/job", None).await?;
+    acquire().await
+}

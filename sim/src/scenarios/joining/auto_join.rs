@@ -1,0 +1,117 @@
+//! Agents find each other through a cloud API that lists one server on each page, throttles, fails and truncates.
+//!
+//! A server is listed only while it runs, so the first one finds only itself.
+
+use super::is_one_cluster;
+use crate::harness::script::{configure, plan, until};
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, HostId, Prng, SUPERVISOR};
+use crate::world::runtime::{KernelWait, Sim};
+use muster::runtime::{Runtime, TcpListener, timeout};
+use serde_json::{Value, json};
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+
+const HOSTS: [HostId; 6] = [HostId(1), HostId(2), HostId(3), HostId(11), HostId(12), HostId(13)];
+const SERVERS: &[HostId] = HOSTS.split_at(3).0;
+const TIMEOUT: Duration = Duration::from_secs(180);
+/// `SERVICES` stands for the endpoints of the metadata and token services.
+const ENTRIES: [&str; 8] = [
+    "aws tag_key=role tag_value=server SERVICES",
+    "aws service=ecs tag_key=role tag_value=server region=r access_key_id=a secret_access_key=secret SERVICES",
+    "gce tag_value=server SERVICES",
+    "azure tag_name=role tag_value=server tenant_id=t client_id=c secret_access_key=secret subscription_id=s SERVICES",
+    "azure resource_group=g vm_scale_set=v SERVICES",
+    "digitalocean tag_name=server api_token=secret",
+    "linode tag_name=server api_token=secret",
+    "hcloud label_selector=server api_token=secret",
+];
+
+/// Starts the agents at drawn times, each with a drawn provider.
+pub async fn auto_join() -> Findings {
+    let plan = plan(SERVERS, &HOSTS[SERVERS.len()..], &[]);
+    let (mut rng, url) = (Prng::new(plan.seed, "auto-join", 0), format!("http://{}", SUPERVISOR.addr(80)));
+    for host in HOSTS {
+        let entry = rng.pick(&ENTRIES).replace("SERVICES", &format!("metadata_endpoint={url} token_endpoint={url}"));
+        configure(host, "retry_join", json!([format!("provider={entry} endpoint={url}")]));
+    }
+    let cluster = Cluster::<RealAgent>::start(&plan);
+    let form = async {
+        HOSTS.into_iter().for_each(|host| cluster.nodes.crash(host, Crash::Process));
+        let mut waiting = HOSTS.to_vec();
+        while !waiting.is_empty() {
+            KernelWait::after(crate::scenarios::secure::pause(&mut rng)).await;
+            cluster.nodes.restart(waiting.swap_remove(rng.below(waiting.len() as u64) as usize));
+        }
+        let sizes = || HOSTS.map(|host| cluster.agent(host).map_or(0, |agent| agent.0.lan().members().len()));
+        let has_formed = until(TIMEOUT, || sizes() == [HOSTS.len(); 6] && is_one_cluster(&cluster, SERVERS)).await;
+        if has_formed { Ok(1) } else { Err(format!("no cluster of all within {TIMEOUT:?}: the agents know {:?} members", sizes())) }
+    };
+    let ending = tokio::select! {
+        biased;
+        Err(error) = serve(&cluster, Prng::new(plan.seed, "auto-join", 1)) => Err(error.to_string()),
+        formed = form => formed,
+    };
+    Findings::of_script("Y2-auto-join-forms", ending)
+}
+
+async fn serve(cluster: &Cluster<RealAgent>, mut rng: Prng) -> io::Result<()> {
+    let listener = Sim::tcp_listen(SUPERVISOR.addr(80)).await?;
+    loop {
+        let mut stream = BufReader::new(listener.accept().await?.0);
+        let running: Vec<_> = SERVERS.iter().map(|host| cluster.agent(*host).map(|_| host.ip().to_string())).collect();
+        let (status, missing) = if rng.chance(150_000) { *rng.pick(&[(429, 0), (503, 0), (403, 0), (200, 1)]) } else { (200, 0) };
+        drop(Sim::spawn(timeout::<Sim, _>(TIMEOUT, async move {
+            let mut request = String::new();
+            while stream.read_line(&mut request).await? > 2 {}
+            let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
+            (&mut stream).take(length).read_to_string(&mut request).await?;
+            let body = if status == 200 { respond(&request, &running) } else { json!({"message": "drawn"}) };
+            let body = body.as_str().map_or(body.to_string(), str::to_owned);
+            stream.write_all(format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len() + missing).as_bytes()).await
+        })));
+    }
+}
+
+/// Page N has the Nth server, if that runs.
+fn respond(request: &str, running: &[Option<String>]) -> Value {
+    let number = |marker: &str| request.split_once(marker)?.1.get(..1)?.parse::<usize>().ok();
+    let page = ["&page=", "cursor-", "linode/instances/"].into_iter().find_map(number).unwrap_or(1);
+    let (ip, next) = (&running[page - 1], Some(page + 1).filter(|next| *next <= running.len()));
+    let (cursor, link) = (
+        next.map(|next| format!("cursor-{next}")),
+        next.map(|next| format!("http://{}/networkInterfaces?a=b&page={next}", SUPERVISOR.addr(80))),
+    );
+    let rows = |row: Value| Vec::from_iter(ip.as_ref().map(|_| row));
+    let element = |path: &str, text: &Option<String>| {
+        text.clone().map(|text| path.rsplit('/').fold(text, |inner, tag| format!("<{tag}>{inner}</{tag}>")))
+    };
+    let instances = [element("reservationSet/item/instancesSet/item/privateIpAddress", ip), element("nextToken", &cursor)]
+        .into_iter()
+        .flatten()
+        .collect();
+    let task = json!({"desiredStatus": "RUNNING", "tags": [{"key": "role", "value": "server"}],
+        "attachments": [{"details": [{"name": "privateIPv4Address", "value": ip}]}]});
+    let machine = json!({"tags": {"items": ["server"]}, "networkInterfaces": [{"networkIP": ip}]});
+    let interface = json!({"tags": {"role": "server"}, "properties": {"ipConfigurations": [{"properties": {"privateIPAddress": ip}}]}});
+    let droplet = json!({"networks": {"v4": [{"type": "private", "ip_address": ip}]}});
+    let responses = [
+        ("DescribeInstances", json!(element("DescribeInstancesResponse", &Some(instances)))),
+        (".ListClusters", json!({"clusterArns": ["cursor-1", "cursor-2", "cursor-3"]})),
+        (".ListTasks", json!({"taskArns": rows(json!("task"))})),
+        (".DescribeTasks", json!({"tasks": rows(task)})),
+        ("/aggregated/instances", json!({"items": {"zones/a": {"instances": rows(machine)}}, "nextPageToken": cursor})),
+        ("/networkInterfaces", json!({"value": rows(interface), "nextLink": link})),
+        ("/droplets", json!({"droplets": rows(droplet), "links": {"pages": {"next": link}}})),
+        ("/ips ", json!({"ipv4": {"private": rows(json!({"address": ip}))}})),
+        ("/linode/instances", json!({"data": rows(json!({"id": page})), "page": page, "pages": running.len()})),
+        ("/servers?name=", json!({"servers": []})),
+        ("/servers", json!({"servers": rows(json!({"private_net": [{"ip": ip}]})), "meta": {"pagination": {"next_page": next}}})),
+        ("/latest/api/token ", json!("session")),
+        ("/security-credentials/ ", json!("role")),
+        ("/project-id ", json!("project")),
+    ];
+    let credentials = json!({"region": "r", "subscriptionId": "s", "access_token": "secret", "AccessKeyId": "a", "SecretAccessKey": "secret", "Token": "secret"});
+    responses.into_iter().find(|(part, _)| request.contains(part)).map_or(credentials, |(_, response)| response)
+}
