@@ -93,8 +93,9 @@ impl MigrationStatus {
         let client = self.hosts.iter().find(|host| host.agent == HostPlace::Consul && !host.server);
         let next_step = match (self.phase, moving, client) {
             (None, ..) => "Run 'muster migrate check', then 'muster migrate start'.".to_owned(),
-            (Some(MigrationPhase::Finishing | MigrationPhase::Switched), ..) if pending.is_empty() => "Stop Consul's servers.".to_owned(),
-            (Some(MigrationPhase::Finishing | MigrationPhase::Switched), ..) => {
+            (Some(MigrationPhase::Finishing), ..) => "Muster decides. Wait until it has taken over the copies.".to_owned(),
+            (Some(MigrationPhase::Switched), ..) if pending.is_empty() => "Stop Consul's servers.".to_owned(),
+            (Some(MigrationPhase::Switched), ..) => {
                 format!("Stop Consul. Start Muster on these hosts, whose health is frozen until then: {}.", pending.join(", "))
             }
             _ if !self.errors.is_empty() => "Fix the errors. 'muster migrate start' replaces Consul's addresses and token.".to_owned(),

@@ -11,11 +11,11 @@ use crate::api::migration::{HostPlace, MigrationStatus};
 use crate::logic::consul::ImportAction;
 use crate::logic::reconcile::SERVERS;
 use crate::model::{Secret, decode_text, visible};
-use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
+use crate::runtime::{Runtime, sleep};
 use crate::state::migration::{MigrationPhase, MigrationSource};
 use serde_json::json;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::time::Duration;
 
 const SOURCE_FLAGS: &[FlagSpec] = &[
@@ -196,15 +196,20 @@ fn step(call: &Invocation<'_>, name: &str, body: Vec<u8>, is_done: fn(&Migration
     let response =
         Tokio::block_on(agent.wait("PUT", &target, query, body, deadline.since(Tokio::now()))).map_err(|why| format!("Error: {why}"))?;
     let mut status = Ok(decoded::<MigrationStatus>(&response.body).map_err(|why| format!("Error: {why}"))?);
+    let mut printed = String::new();
     loop {
         let obstacle = match status {
             Ok(status) if is_done(&status) => return Ok(status),
             Ok(status) => visible(status.errors.first().unwrap_or(&status.next_step)).to_string(),
             Err(error) => error,
         };
-        if Tokio::now() >= deadline || call.env.pause(POLL_INTERVAL, &obstacle).is_err() {
+        if Tokio::now() >= deadline {
             return Err(format!("{obstacle}\nThe servers continue this step: see 'muster migrate status'."));
         }
+        if std::mem::replace(&mut printed, obstacle.clone()) != obstacle {
+            _ = writeln!(std::io::stderr(), "{obstacle}");
+        }
+        Tokio::block_on(async { sleep::<Tokio>(POLL_INTERVAL).await });
         status = client.json(ROUTE, QueryParams::default());
     }
 }
