@@ -105,7 +105,9 @@ fn fetch(call: &Invocation<'_>, subject: &str) -> Result<Diagnosis, String> {
 
 fn show(call: &Invocation<'_>, diagnosis: &Diagnosis) -> CommandResult {
     if OutputFormat::of(&call.args)? == OutputFormat::Json {
-        return Ok(Report::json(diagnosis));
+        // JSON may hold C1 and bidirectional controls unescaped, and their visible form is valid in it.
+        let json = serde_json::to_string_pretty(diagnosis).map_err(|error| error.to_string())?.replace('\x7f', "\\u007f");
+        return Ok(Report::text(json.lines().map(|line| format!("{}\n", visible(line))).collect::<String>()));
     }
     let has_colour = call.env.stdout_is_terminal() && call.env.var("NO_COLOR").is_none();
     let paint =

@@ -11,7 +11,10 @@ pub(crate) fn target_of(name: Name<'_>, settings: &DnsSettings) -> DnsTarget {
     let domain = settings.domain.name().to_string().trim_end_matches('.').to_owned();
     let labels: Vec<_> = name.labels().map(|label| String::from_utf8_lossy(label).to_lowercase()).collect();
     let keyword = |at: usize| Some((at, nearest(&labels[at], ["service", "node", "query"])?));
-    let (at, keyword) = (1..labels.len()).rev().find_map(keyword).unwrap_or((labels.len().min(1), "service"));
+    let (at, keyword) = (1..labels.len())
+        .rev()
+        .find_map(keyword)
+        .unwrap_or((labels.len().saturating_sub(settings.domain.name().labels().count()).max(labels.len().min(1)), "service"));
     let hint = format!("Did you mean {}.{keyword}.{domain}?", labels[..at].join("."));
     let fails = |code, why: &str| DnsTarget::Settled(Severity::Critical, code, format!("does not resolve: {why}. {hint}"));
     let exists = |text: &str| DnsTarget::Settled(Severity::Ok, "resolves", text.to_owned());

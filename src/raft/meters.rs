@@ -13,13 +13,18 @@ use std::time::Duration;
 
 /// A [`Meter`] that several tasks write to.
 #[derive(Debug, Default)]
-pub struct SharedMeter(Mutex<Meter>);
+pub struct SharedMeter(Mutex<Meter>, Mutex<Option<Instant>>);
 
 impl SharedMeter {
     /// Records the time since `began`.
     pub fn since<R: Runtime>(&self, began: Instant) {
         let now = R::now();
         self.record(now.since(began), now);
+    }
+
+    /// Marks since when an operation has been running. One that hangs never becomes a sample.
+    pub(super) fn set_running(&self, since: Option<Instant>) {
+        *self.1.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
 
     /// Records a duration.
@@ -118,6 +123,11 @@ impl RaftMeters {
 }
 
 impl<R: Runtime> Raft<R> {
+    /// For how long the log's current `fsync` has been running.
+    pub(crate) fn pending_fsync(&self) -> Option<Duration> {
+        self.0.space.syncs()?.1.lock().unwrap_or_else(PoisonError::into_inner).map(|since| R::now().since(since))
+    }
+
     /// This server's Raft metrics.
     pub fn metrics(&self) -> Vec<Metric> {
         let (meters, stats, now) = (&self.0.meters, self.stats(), R::now());

@@ -39,6 +39,7 @@ mod refusals;
 mod registrations;
 mod running;
 mod skips;
+mod slow_link;
 mod snapshots;
 mod stopping;
 mod stored;

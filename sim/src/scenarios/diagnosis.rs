@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
-/// No fault strikes this agent.
+/// This agent keeps running.
 const ASKED: HostId = HostId(11);
 /// Runs the only instance of `web`.
 const WORKER: HostId = HostId(12);
@@ -71,11 +71,14 @@ async fn finds(subject: &str, expected: Option<(&str, &str)>) -> Result<(), Stri
 async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
     let one = *rng.pick(&SERVERS);
     let (other, at, slow) = (HostId(one.0 % 3 + 1), FaultTarget::At(one), Duration::from_millis(150));
+    let follower = if cluster.leader() == Some(one) { other } else { one };
     let faults = [
         (Fault::Crash(at, Crash::Power), "server-unreachable", one.to_string()),
         (Fault::Freeze(at), "no-tolerance", String::new()),
         (Fault::Blackout(vec![one, other]), "no-quorum", "1 of 3".to_owned()),
         (Fault::Blackout(SERVERS.to_vec()), "no-servers", "0 of 3".to_owned()),
+        (Fault::StallDisk(at), "slow-disk", one.to_string()),
+        (Fault::Unlink(ASKED, follower), "link-down", "although the leader can".to_owned()),
         (Fault::Unlink(one, other), "link-down", other.to_string()),
         (Fault::Slow(slow..slow + slow / 10), "slow-link", one.to_string()),
         (Fault::SlowDisk(at, slow * 3), "slow-disk", one.to_string()),

@@ -8,12 +8,12 @@ use super::args::{Args, FlagSpec, switch, value};
 use super::call::{Action, CliCommand, Invocation};
 use super::client::{CLIENT_FLAGS, Client, QueryParams, decoded};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
-use super::supervise::interruption;
+use super::supervise::{interruption, termination};
 use super::table::table;
 use crate::logic::reconcile::SERVERS;
 use crate::model::visible;
-use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
+use crate::runtime::{Runtime, sleep};
 use pacing::{LoadResult, LoadShape};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -37,6 +37,8 @@ const DNS_FLAGS: &[FlagSpec] = &[
     value("dns-addr", "ip:port", "The agent's DNS address.").or("the HTTP host, port 8600"),
     value("domain", "name", "The agent's DNS domain.").or("consul"),
 ];
+/// `timeout` and `sudo` pass a signal on that the whole process group has got already.
+const REPEATED_SIGNAL_GAP: Duration = Duration::from_millis(200);
 const INSTANCES: FlagSpec = value("instances", "number", "The number of instances of the service.").or("3");
 
 pub(super) const COMMANDS: &[CliCommand] = &[
@@ -100,12 +102,26 @@ fn run(call: &Invocation<'_>, kind: BenchKind) -> CommandResult {
     }
     super::agent::raise_open_files();
     let (result, cleaned) = Tokio::block_on(async {
-        let mut interrupted = std::pin::pin!(interruption()?);
-        let result = match workload.prepare(&mut interrupted).await {
-            Ok(clients) => Ok(pacing::measure(shape, clients, interrupted).await),
-            Err(why) => Err(format!("Error preparing the benchmark: {}", visible(&why))),
+        let (mut interrupted, first) = (std::pin::pin!(termination()?), termination()?);
+        let work = async {
+            let result = match workload.prepare(&mut interrupted).await {
+                Ok(clients) => Ok(pacing::measure(shape, clients, interrupted).await),
+                Err(why) => Err(format!("Error preparing the benchmark: {}", visible(&why))),
+            };
+            (result, workload.clean_up().await)
         };
-        Ok::<_, String>((result, workload.clean_up().await))
+        // A closed terminal sends two hangups, so only Ctrl-C or SIGTERM skips the cleanup.
+        let again = async {
+            first.await;
+            sleep::<Tokio>(REPEATED_SIGNAL_GAP).await;
+            interruption()?.await;
+            Err(format!("Interrupted again: the keys or the node {} may be left.", workload.name))
+        };
+        tokio::select! {
+            biased;
+            done = work => Ok(done),
+            abandoned = again => abandoned,
+        }
     })?;
     let report = result.map_or_else(Report::failed, |result| show(&workload, &result, format));
     Ok(match cleaned {

@@ -39,7 +39,7 @@ pub(super) struct Workload {
     kind: BenchKind,
     target: Arc<LoadTarget>,
     /// Of the key prefix, or of the node and the service. It is random, so that the cleanup removes nothing else.
-    name: String,
+    pub name: String,
     connections: usize,
     instances: usize,
     /// The paths to request, in turn.
@@ -216,7 +216,8 @@ impl LoadClient {
         let Workload { paths, query, value, write_percent, connections, .. } = &*self.workload;
         let path = &paths[request as usize % paths.len()];
         // Each client writes its share, and not all in the same turn.
-        if (self.sent + request % *connections as u64) * write_percent % 100 < *write_percent {
+        let phase = request % *connections as u64 * 100 / *connections as u64;
+        if (self.sent * write_percent + phase) % 100 < *write_percent {
             // A write of an unchanged value is cheaper.
             let fresh: Vec<u8> = request.to_le_bytes().iter().chain(value).take(value.len()).copied().collect();
             return self.http.exchange(&["PUT ", path], &fresh).await;

@@ -14,7 +14,7 @@ pub(super) use boottime_timer::{BoottimeTimer, now};
 pub(super) use child_exit::{ChildExit, say};
 pub(super) use children::{RemainingChildren, reap};
 pub(super) use guarded::{CommandEvent, GuardedCommand, our_stdin, run_to_end};
-pub(super) use signals::{Notices, SignalNotice, interruption, pause};
+pub(super) use signals::{Notices, SignalNotice, interruption, pause, termination};
 
 /// The grace period between SIGTERM and SIGKILL, unless the lease leaves less time.
 pub(super) const GRACE: std::time::Duration = std::time::Duration::from_secs(5);

@@ -68,8 +68,19 @@ impl Notices {
 
 /// Installs handlers for SIGTERM and SIGINT, and completes on the first. For commands that supervise nothing.
 pub(in crate::cli) fn interruption() -> Result<impl Future<Output = ()> + Send + 'static, String> {
-    let named = |kind, name| signal(kind).map(|stream| (stream, name)).map_err(|e| format!("Error catching signals: {e}"));
-    let mut ends = [named(SignalKind::terminate(), Signal::TERM)?, named(SignalKind::interrupt(), Signal::INT)?];
+    first_of(vec![Signal::TERM, Signal::INT])
+}
+
+/// Like [`interruption`], and also for SIGQUIT and a hangup. For commands that must clean up.
+pub(in crate::cli) fn termination() -> Result<impl Future<Output = ()> + Send + 'static, String> {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let names = [Signal::TERM, Signal::INT, Signal::QUIT].into_iter().chain((!ignores(&status, Signal::HUP)).then_some(Signal::HUP));
+    first_of(names.collect())
+}
+
+fn first_of(names: Vec<Signal>) -> Result<impl Future<Output = ()> + Send + 'static, String> {
+    let caught = names.into_iter().map(|name| Ok((signal(SignalKind::from_raw(name.as_raw()))?, name)));
+    let mut ends = caught.collect::<io::Result<Vec<_>>>().map_err(|e| format!("Error catching signals: {e}"))?;
     Ok(async move { _ = any(&mut ends).await })
 }
 

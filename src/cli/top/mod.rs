@@ -9,7 +9,7 @@ use super::client::{CLIENT_FLAGS, QueryParams, decoded, path};
 use super::explain::NO_ROUTE;
 use super::remote::RemoteAgent;
 use super::report::{CommandResult, Report};
-use super::supervise::interruption;
+use super::supervise::termination;
 use crate::model::{Timestamp, visible};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, sleep, timeout};
@@ -58,7 +58,7 @@ fn run(call: &Invocation<'_>) -> CommandResult {
         if !call.env.stdout_is_terminal() {
             return poller.one_frame().await.map(Report::text).map_err(|why| format!("Error: {}", visible(&why)));
         }
-        let (mut interrupted, polling) = (Tokio::spawn(interruption()?), poller.clone());
+        let (mut interrupted, polling) = (Tokio::spawn(termination()?), poller.clone());
         drop(Tokio::spawn(async move { polling.follow().await }));
         let next = || (&mut interrupted).now_or_never().is_none().then(|| poller.board().frame(Tokio::wall()));
         screen::show(call.env.var("NO_COLOR").is_none(), next)

@@ -8,8 +8,12 @@ use crate::model::Timestamp;
 use crate::state::checks::{Check, SERF_HEALTH};
 
 impl Inquiry {
-    /// Adds the finding "`effect`: cause" for a check that has not passed since `began`.
-    pub(super) fn blame(&mut self, check: &Check, effect: &str, began: Option<Timestamp>) -> &mut Finding {
+    pub(super) fn is_hidden_by(&self, check: &Check) -> bool {
+        check.status().is_critical() || self.only_passing && !check.status().is_passing()
+    }
+
+    /// Adds the finding "`subject` is hidden: cause" for a check that has not passed since `began`.
+    pub(super) fn blame(&mut self, check: &Check, subject: &str, began: Option<Timestamp>) -> &mut Finding {
         let (node, when) = (check.node().as_str(), since(began, self.now));
         let (code, cause, next_step) = match check.id() {
             SERF_HEALTH => ("node-dead", format!("node {node} is dead or unreachable{when}"), revive(node)),
@@ -29,8 +33,13 @@ impl Inquiry {
                 (code, format!("{owner} {}check {id} {state}{when}{}", kind(check), excerpt(check.output())), next_step)
             }
         };
+        let effect = match (check.status().is_critical(), self.only_passing) {
+            (true, _) => "is hidden",
+            (false, true) => "is hidden by dns_config.only_passing",
+            (false, false) => "is in DNS, but not in ?passing queries",
+        };
         let severity = if check.status().is_critical() && !is_maintenance(check.id()) { Severity::Critical } else { Severity::Warning };
-        self.add(severity, code, format!("{effect}: {cause}.")).about(node, check.service_id()).began(began).advise(next_step)
+        self.add(severity, code, format!("{subject} {effect}: {cause}.")).about(node, check.service_id()).began(began).advise(next_step)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Why a DNS name resolves or does not.
 
 use super::words::{argument, counted, listed, suggestion};
-use super::{DnsRules, Inquiry, ServiceEvidence};
-use crate::acl::Resource;
+use super::{Inquiry, ServiceEvidence};
+use crate::acl::{Resource, Rights};
 use crate::api::explain::Severity;
 use crate::logic::query::{Instance, NotExecuted, PreparedResult};
 use crate::state::nodes::Node;
@@ -25,7 +25,17 @@ pub(crate) enum DnsTarget {
 
 const SET_TOKEN: &str = "Give the agent a token with the templated policy builtin/dns: 'muster acl set-agent-token dns TOKEN'.";
 
+/// What an empty result proves. DNS has a token of its own, which may see more.
+fn absence(is_limited: bool) -> (Severity, &'static str) {
+    if is_limited { (Severity::Unknown, "may not resolve") } else { (Severity::Critical, "does not resolve") }
+}
+
 impl Inquiry {
+    pub fn report_unknown_dns_token(&mut self) {
+        self.add(Severity::Warning, "dns-token", "DNS on this agent answers SERVFAIL: its token is unknown or expired.".to_owned())
+            .advise(SET_TOKEN);
+    }
+
     pub fn explain_settled_name(&mut self, name: &str, (severity, code): (Severity, &str), outcome: &str) {
         let next_step = match code {
             "dns-disabled" => "Set ports.dns, and restart the agent.",
@@ -46,7 +56,7 @@ impl Inquiry {
 
     /// Removes the instances that the DNS token may not read, and reports that.
     pub fn apply_dns_token(&mut self, evidence: &ServiceEvidence, served: &mut Vec<&Instance>, severity: Severity) {
-        let may_read = |resource: Resource, name: &str| evidence.dns.rights.allows(resource.read(), name);
+        let may_read = |resource: Resource, name: &str| evidence.dns.allows(resource.read(), name);
         let nodes: BTreeSet<_> =
             served.iter().map(|one| one.service.node().as_str()).filter(|node| !may_read(Resource::Node, node)).collect();
         let lacks = match may_read(Resource::Service, &evidence.name) {
@@ -76,9 +86,9 @@ impl Inquiry {
         self.conclude(status, verdict);
     }
 
-    pub fn explain_node_name(&mut self, name: &str, node: &str, found: Option<&Node>, others: &[String], dns: &DnsRules) {
+    pub fn explain_node_name(&mut self, name: &str, node: &str, found: Option<&Node>, others: &[String], dns: &Rights) {
         let (finding, outcome) = match found {
-            _ if !dns.rights.allows(Resource::Node.read(), found.map_or(node, |found| found.spec.name.as_str())) => {
+            _ if !dns.allows(Resource::Node.read(), found.map_or(node, |found| found.spec.name.as_str())) => {
                 ((Severity::Critical, "dns-token"), format!("does not resolve: the agent's DNS token lacks node:read on {node}."))
             }
             Some(found) => ((Severity::Ok, "resolves"), format!("resolves to {}, whatever the node's health.", found.spec.address)),
@@ -90,16 +100,17 @@ impl Inquiry {
     }
 
     /// `found` is the node or service that has the address.
-    pub fn explain_reverse_name(&mut self, name: &str, address: IpAddr, found: Option<(Resource, &str)>, dns: &DnsRules) {
+    pub fn explain_reverse_name(&mut self, name: &str, address: IpAddr, found: Option<(Resource, &str)>, dns: &Rights) {
         let (finding, outcome) = match found {
-            Some((kind, owner)) if dns.rights.allows(kind.read(), owner) => {
+            Some((kind, owner)) if dns.allows(kind.read(), owner) => {
                 ((Severity::Ok, "resolves"), format!("resolves to the {} {owner}.", kind.as_str()))
             }
             Some((kind, owner)) => {
                 ((Severity::Critical, "dns-token"), format!("does not resolve: the agent's DNS token lacks {} on {owner}.", kind.read()))
             }
             None => {
-                ((Severity::Critical, "not-registered"), format!("is left to the recursors, if any: the catalog does not show {address}."))
+                let (severity, end) = absence(!self.rights.reads_catalog());
+                ((severity, "not-registered"), format!("{end}, unless by a recursor: the catalog does not show {address}."))
             }
         };
         self.hint_at_hidden(Resource::Node, "other nodes were not searched");
@@ -125,17 +136,13 @@ impl Inquiry {
                 format!("does not resolve: the agent's DNS token lacks service:read or node:read for {}.", result.query.service),
             ),
             Ok((result, 0)) => {
-                let (severity, end) = match result.wants_failover() {
-                    true => (Severity::Warning, "fails over to other datacenters"),
-                    false => (Severity::Critical, "does not resolve"),
-                };
-                let service = &result.query.service;
-                let verdict = format!("{name} {end}: no healthy instance of {service} matches the prepared query.");
-                self.add(severity, "no-match", verdict.clone())
-                    .advise(format!("Run 'muster explain service {}', and check the query's tags and metadata.", argument(service)));
                 let is_limited = self.hint_at_hidden(Resource::Node, "instances on other nodes are not counted")
                     | self.hint_at_hidden(Resource::Service, "instances of other services are not counted");
-                return self.conclude(if is_limited { Severity::Unknown } else { severity }, verdict);
+                let ((severity, end), service) = (absence(is_limited), &result.query.service);
+                let verdict = format!("{name} {end}: the prepared query shows no healthy instance of {service}.");
+                self.add(severity, "no-match", verdict.clone())
+                    .advise(format!("Run 'muster explain service {}', and check the query's tags and metadata.", argument(service)));
+                return self.conclude(severity, verdict);
             }
             Ok((result, in_dns)) => {
                 ((Severity::Ok, "resolves"), format!("resolves to {} of {}.", counted(in_dns, "instance"), result.query.service))

@@ -81,14 +81,20 @@ impl Inquiry {
         let is_operator = self.rights.allows(Resource::Operator.read(), "");
         for agent in agents {
             for row in agent.vitals.unsynced.iter().filter(|row| row.obstacle != SyncObstacle::Pending) {
-                let may_read = !row.service.is_empty() && self.rights.allows(Resource::Service.read(), &row.service);
-                if row.id.is_empty() || may_read || self.rights.reads_all(Resource::Service) {
+                // Which instances fit into the response depends on those of all services.
+                if row.id.is_empty() || self.rights.reads_all(Resource::Service) {
                     self.report_unsynced(row);
                 }
+            }
+            if self.rights.reads_all(Resource::Service) {
+                self.note_truncation(agent);
             }
             if is_operator {
                 self.judge_host(agent);
             }
+        }
+        if !agents.is_empty() && !self.rights.reads_all(Resource::Service) {
+            self.could_not_ask("unsynced instances: without service:read on all, only 'muster explain service' shows them".to_owned());
         }
         for (kind, code, text, next_step) in EXPOSURES.into_iter().filter(|_| is_operator) {
             let nodes = listed(agents.iter().filter(|agent| agent.vitals.exposures.contains(&kind)).map(|agent| &agent.node));
@@ -96,6 +102,13 @@ impl Inquiry {
                 let severity = if kind == Exposure::Scripts { Severity::Critical } else { Severity::Warning };
                 self.add(severity, code, format!("{text}: {nodes}.")).advise(next_step);
             }
+        }
+    }
+
+    pub fn note_truncation(&mut self, AgentEvidence { node, vitals, .. }: &AgentEvidence) {
+        if vitals.more_unsynced > 0 {
+            let rest = counted(vitals.more_unsynced, "more unsynced instance");
+            self.could_not_ask(format!("{rest} on {node}: they do not fit into its response, and are not counted"));
         }
     }
 
@@ -226,7 +239,7 @@ impl Inquiry {
             let of = |id: &str| checks.get(id).into_iter().flatten().copied();
             for service in &node.services {
                 let (hidden, all) = services.entry(service.folded_name()).or_default();
-                *hidden += usize::from(of("").chain(of(service.id())).any(|check| check.status().is_critical()));
+                *hidden += usize::from(of("").chain(of(service.id())).any(|check| self.is_hidden_by(check)));
                 *all += 1;
                 weak.extend(weakness(service.name(), of(service.id())).map(|lint| (lint, &**service.name())));
             }

@@ -41,11 +41,22 @@ impl ServerEvidence {
     fn leader(&self) -> Option<NodeId> {
         self.opinion.as_ref().ok()?.leader
     }
+
+    /// Whether this agent cannot reach it, but `leader` can.
+    fn is_only_far(&self, leader: Option<&ServerEvidence>) -> bool {
+        self.opinion.is_err()
+            && leader.and_then(|leader| leader.vitals.as_ref()).is_some_and(|vitals| vitals.in_contact.contains(&self.name))
+    }
+
+    /// Whether it responds, but cannot acknowledge a write in time.
+    fn is_stalled(&self) -> bool {
+        self.vitals.as_ref().is_some_and(|vitals| vitals.behind.max(vitals.pending_fsync) > Some(MAX_BEHIND))
+    }
 }
 
 impl Inquiry {
     /// Without `is_detailed` it tells only what `/v1/status/` and errors tell anyone. Returns the failure tolerance if
-    /// there is a leader.
+    /// writes can commit.
     pub fn explain_leader(&mut self, servers: &[ServerEvidence], is_detailed: bool) -> Option<usize> {
         let followers = |leader: &ServerEvidence| servers.iter().filter(|server| server.leader() == Some(leader.id)).count();
         let voters_of = |server: &ServerEvidence| server.opinion.as_ref().ok().map(|opinion| (opinion.index, opinion.voters.clone()));
@@ -53,8 +64,7 @@ impl Inquiry {
         let voters = claimant.and_then(voters_of).or_else(|| servers.iter().filter_map(voters_of).max()).unwrap_or_default().1;
         // Followers still name a leader for a moment after it has stepped down.
         let leader = claimant.filter(|server| server.opinion.is_err() || server.leader() == Some(server.id));
-        let responding = servers.iter().filter(|server| voters.contains(&server.id) && server.opinion.is_ok());
-        let count = responding.filter(|server| leader.is_none_or(|leader| server.leader() == Some(leader.id))).count();
+        let voting = || servers.iter().filter(|server| voters.contains(&server.id));
         if is_detailed {
             servers.iter().for_each(|server| self.judge_server(server, leader));
             self.judge_links(servers);
@@ -63,7 +73,7 @@ impl Inquiry {
             self.could_not_ask("the servers' names, links and disks: they need a token with operator:read".to_owned());
         }
         let Some(leader) = leader else {
-            self.explain_no_leader(servers, count, voters.len());
+            self.explain_no_leader(servers, voting().filter(|server| server.opinion.is_ok()).count(), voters.len());
             return None;
         };
         let is_apart =
@@ -79,10 +89,19 @@ impl Inquiry {
         }
         let name = if is_detailed { leader.name.clone() } else { leader.address.to_string() };
         let when = since(leader.vitals.as_ref().and_then(|vitals| vitals.leader_since), self.now);
+        let following = voting().filter(|server| server.leader() == Some(leader.id) || server.is_only_far(Some(leader)));
+        let (reached, count) = (following.clone().count(), following.filter(|server| !server.is_stalled()).count());
         let share = format!("{count} of {}", counted(voters.len(), "voter"));
         let tolerance = count.saturating_sub(majority(voters.len()));
         let status = self.worst().max(if count < voters.len() { Severity::Warning } else { Severity::Ok });
-        match leader.opinion.is_ok() && count >= majority(voters.len()) {
+        match leader.opinion.is_ok() && reached >= majority(voters.len()) {
+            true if count < majority(voters.len()) => {
+                let verdict = format!("{name} is the leader, but writes do not commit: only {share} can store them.");
+                self.add(Severity::Critical, "writes-stalled", verdict.clone())
+                    .advise("Repair the servers that are stalled or unreachable.");
+                self.conclude(Severity::Critical, verdict);
+                return None;
+            }
             true => self.conclude(status, format!("{name} is the leader{when}, with {share}. The failure tolerance is {tolerance}.")),
             false => self.conclude(status, format!("{name} was the leader a moment ago, but this agent reaches only {share}.")),
         }
@@ -129,7 +148,10 @@ impl Inquiry {
 
     fn judge_server(&mut self, server: &ServerEvidence, leader: Option<&ServerEvidence>) {
         let (name, vitals) = (&server.name, server.vitals.clone().unwrap_or_default());
-        if let Err(why) = &server.opinion {
+        if let (Err(why), true) = (&server.opinion, server.is_only_far(leader)) {
+            self.add(Severity::Warning, "link-down", format!("This agent cannot reach server {name} ({why}), although the leader can."))
+                .advise("Check this agent's firewall, routes and TLS settings.");
+        } else if let Err(why) = &server.opinion {
             let gossip = if server.is_alive { "Gossip still shows it alive" } else { "It has failed in gossip too" };
             self.add(
                 Severity::Warning,
@@ -138,6 +160,14 @@ impl Inquiry {
             )
             .about(name, "")
             .advise(format!("Start it, or check its RPC port. If it is gone for good, run 'muster force-leave {}'.", argument(name)));
+        } else if leader.and_then(|leader| leader.vitals.as_ref()).is_some_and(|vitals| vitals.too_old.contains(name)) {
+            self.add(
+                Severity::Warning,
+                "server-too-old",
+                format!("Server {name} is not added: release {} cannot read the cluster's format.", server.version),
+            )
+            .about(name, "")
+            .advise("Upgrade it.");
         } else if server.leader().is_none() && (leader.is_some() || vitals.behind.is_some()) {
             let began = vitals
                 .behind
@@ -155,7 +185,15 @@ impl Inquiry {
                 .about(name, "")
                 .advise("Check its disk, its CPU and its link to the leader.");
         }
-        if let Some(fsync) = vitals.fsync.filter(|fsync| *fsync >= SLOW_DISK) {
+        if let Some(pending) = vitals.pending_fsync.filter(|pending| *pending > MAX_BEHIND) {
+            self.add(
+                Severity::Warning,
+                "slow-disk",
+                format!("Server {name} has a stalled or slow disk: an fsync has been running for {}.", span(pending)),
+            )
+            .about(name, "")
+            .advise("Check that the volume with data_dir is attached and not full, and read the kernel's log.");
+        } else if let Some(fsync) = vitals.fsync.filter(|fsync| *fsync >= SLOW_DISK) {
             self.add(
                 Severity::Warning,
                 "slow-disk",

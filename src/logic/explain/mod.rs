@@ -16,9 +16,9 @@ mod words;
 pub(crate) use dns::DnsTarget;
 pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
 pub(crate) use lock::{LockEvidence, semaphore_of};
-pub(crate) use service::{DnsRules, ServiceEvidence};
+pub(crate) use service::ServiceEvidence;
 pub(crate) use vitals::{AgentEvidence, AgentVitals, Exposure, LockTimers, ServerVitals, UnsyncedRow};
-pub(crate) use words::listed;
+pub(crate) use words::{listed, suggestion};
 
 use crate::acl::{Resource, Rights};
 use crate::api::explain::{Diagnosis, Finding, Severity};
@@ -38,6 +38,8 @@ pub(crate) struct Inquiry {
     pub rights: Rights,
     /// The gossip members that the token may read, by folded name.
     pub members: BTreeMap<Arc<str>, Member>,
+    /// `dns_config.only_passing` of this agent.
+    pub only_passing: bool,
     pub diagnosis: Diagnosis,
 }
 
@@ -45,7 +47,7 @@ impl Inquiry {
     pub fn new(now: Timestamp, rights: Rights, members: &[Member]) -> Inquiry {
         let is_visible = |one: &&Member| one.status != MemberStatus::None && rights.allows(Resource::Node.read(), one.name().as_str());
         let members = members.iter().filter(is_visible).map(|one| (fold(one.name().as_str()), one.clone())).collect();
-        Inquiry { now, rights, members, diagnosis: Diagnosis::default() }
+        Inquiry { now, rights, members, only_passing: false, diagnosis: Diagnosis::default() }
     }
 
     /// Records that rows come from a server that last had a leader `age` ago.
@@ -61,7 +63,8 @@ impl Inquiry {
 
     /// The verdict if the rows about `name` could not be read.
     pub fn undecided(&mut self, name: &str) {
-        self.add(Severity::Unknown, "no-evidence", "No server answered the read.".to_owned()).advise("Run 'muster explain leader'.");
+        self.add(Severity::Unknown, "no-evidence", "No server of its datacenter answered.".to_owned())
+            .advise("Run 'muster explain leader' at an agent of that datacenter.");
         self.conclude(Severity::Unknown, format!("The state of {name} is unknown."));
     }
 

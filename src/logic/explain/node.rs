@@ -27,12 +27,13 @@ impl Inquiry {
         self.judge_agents(agents);
         let Some(rows) = rows else { return self.explain_unlisted_node(name, gossip, others) };
         let failed = || rows.checks.iter().filter(|check| check.status().is_critical());
-        let (is_dead, hidden) =
-            (failed().any(|check| check.id() == SERF_HEALTH), failed().map(|check| check.service_id()).collect::<BTreeSet<_>>());
+        let (is_dead, hidden) = (
+            failed().any(|check| check.id() == SERF_HEALTH),
+            rows.checks.iter().filter(|check| self.is_hidden_by(check)).map(|check| check.service_id()).collect::<BTreeSet<_>>(),
+        );
         for check in rows.checks.iter().filter(|check| !check.status().is_passing() && (!is_dead || check.id() == SERF_HEALTH)) {
             let subject = if check.service_id().is_empty() { "Every instance" } else { check.service_id() };
-            let effect = if check.status().is_critical() { "is hidden" } else { "is not in ?passing queries" };
-            self.blame(check, &format!("{subject} {effect}"), changed.get(check.id()).copied());
+            self.blame(check, subject, changed.get(check.id()).copied());
         }
         let state = match gossip {
             _ if is_dead => "is dead or unreachable",

@@ -19,14 +19,6 @@ use std::time::Duration;
 const FLAP_CHANGES: usize = 6;
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 
-/// What decides, besides the catalog, whether this agent's DNS serves an instance.
-#[derive(Clone)]
-pub(crate) struct DnsRules {
-    pub only_passing: bool,
-    /// The rights of the agent's DNS token.
-    pub rights: Rights,
-}
-
 pub(crate) struct ServiceEvidence {
     pub name: String,
     pub tags: Vec<String>,
@@ -36,7 +28,8 @@ pub(crate) struct ServiceEvidence {
     pub unsynced: Vec<UnsyncedRow>,
     /// The names of all services, if this one has no instance.
     pub others: Vec<Arc<str>>,
-    pub dns: DnsRules,
+    /// The rights of the agent's DNS token.
+    pub dns: Rights,
 }
 
 type ChangesByCheck<'a> = BTreeMap<(&'a str, &'a str), &'a [StatusChange]>;
@@ -47,7 +40,7 @@ impl Inquiry {
         let ServiceEvidence { name, instances, .. } = evidence;
         let changes: ChangesByCheck<'_> = evidence.histories.iter().map(|row| (row.check.place(), &row.changes[..])).collect();
         let mut served = self.match_tags(evidence);
-        served.retain(|instance| self.judge_instance(instance, &changes, evidence.dns.only_passing));
+        served.retain(|instance| self.judge_instance(instance, &changes));
         let mut total = instances.len();
         let places: BTreeSet<_> = instances.iter().map(|one| (one.service.folded_node(), one.service.id())).collect();
         for row in &evidence.unsynced {
@@ -59,6 +52,12 @@ impl Inquiry {
             total += usize::from(is_missing);
         }
         self.report_weak_checks(served.iter().filter_map(|one| Some((weakness(name, &one.checks)?, one.service.id()))), Severity::Ok);
+        let whole = evidence.tags.first().map(|tag| fold(&format!("{tag}.{name}")));
+        let dotted = evidence.others.iter().find(|other| Some(fold(other)) == whole).map(|other| &**other);
+        if let Some(dotted) = dotted.or(Some(name.as_str()).filter(|name| name.contains('.') && total > 0)) {
+            self.add(Severity::Ok, "dotted-name", format!("DNS takes what is before the last dot of the service {dotted} for a tag."))
+                .advise(format!("Ask for _{dotted}._tcp.service instead, or rename the service."));
+        }
         let is_limited = self.hint_at_hidden(Resource::Node, "instances on other nodes are not counted");
         if total == 0 {
             self.add(Severity::Critical, "not-registered", format!("The catalog shows no instance of {name}."))
@@ -95,21 +94,16 @@ impl Inquiry {
     }
 
     /// Reports what is wrong with an instance, and returns whether it is served.
-    fn judge_instance(&mut self, instance: &Instance, changes: &ChangesByCheck<'_>, only_passing: bool) -> bool {
+    fn judge_instance(&mut self, instance: &Instance, changes: &ChangesByCheck<'_>) -> bool {
         let (id, node) = (instance.service.id(), instance.service.node().as_str());
         let is_critical = instance.checks.iter().any(|check| check.status().is_critical());
-        let is_served = !is_critical && (!only_passing || instance.checks.iter().all(|check| check.status().is_passing()));
+        let is_served = !instance.checks.iter().any(|check| self.is_hidden_by(check));
         // The other checks of a dead node show only what was last known.
         let is_dead = instance.checks.iter().any(|check| check.id() == SERF_HEALTH && check.status().is_critical());
         for check in instance.checks.iter().filter(|check| !is_dead || check.id() == SERF_HEALTH) {
             let history = changes.get(&check.place()).copied().unwrap_or_default();
             if !check.status().is_passing() && check.status().is_critical() == is_critical {
-                let effect = match (is_critical, is_served) {
-                    (true, _) => "is hidden",
-                    (false, false) => "is hidden by dns_config.only_passing",
-                    (false, true) => "is in DNS, but not in ?passing queries",
-                };
-                self.blame(check, &format!("{id} {effect}"), history.first().map(|change| change.at)).about(node, id);
+                self.blame(check, id, history.first().map(|change| change.at)).about(node, id);
             }
             let flaps = history.iter().filter(|change| self.now.since(change.at) < FLAP_WINDOW).count();
             if flaps >= FLAP_CHANGES {

@@ -25,10 +25,12 @@ pub(crate) struct AgentVitals {
     pub disk: Option<(u64, u64)>,
     /// As many as fit into the response.
     pub unsynced: Vec<UnsyncedRow>,
+    /// The number of registered instances that did not fit.
+    pub more_unsynced: usize,
 }
 
 /// A registration that differs from its row in the catalog.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct UnsyncedRow {
     pub obstacle: SyncObstacle,
     /// Filled in by the receiver.
@@ -103,6 +105,11 @@ pub(crate) struct ServerVitals {
     /// On the leader: the entries by which each server trails, by name.
     pub lags: BTreeMap<String, u64>,
     pub fsync: Option<Duration>,
+    pub pending_fsync: Option<Duration>,
+    /// On the leader: the servers that have just answered a heartbeat.
+    pub in_contact: Vec<String>,
+    /// The servers whose release cannot read the format in force.
+    pub too_old: Vec<String>,
     /// The round trip to each other server by name, or why it does not respond.
     pub links: BTreeMap<String, Result<Duration, String>>,
     /// What to do about a round trip beyond the supported one.

@@ -54,7 +54,7 @@ pub(super) fn excerpt(text: &str) -> String {
 }
 
 /// ` Did you mean web?`, if a known name is close.
-pub(super) fn suggestion<T: AsRef<str>>(given: &str, known: &[T]) -> String {
+pub(crate) fn suggestion<T: AsRef<str>>(given: &str, known: &[T]) -> String {
     let others = known.iter().map(T::as_ref).filter(|name| *name != given);
     nearest(given, others).map(|name| format!(" Did you mean {name}?")).unwrap_or_default()
 }

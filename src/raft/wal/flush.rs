@@ -58,6 +58,7 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut imp
     }
     batch.take_all_written(shared);
     let began = R::now();
+    shared.syncs.set_running(Some(began));
     while let Err((segment, error)) = batch.make_durable(shared, syncer).await {
         if_planted!("ignored-sync-error" => break);
         if !is_no_room(&error) || shared.state().closed {
@@ -81,6 +82,7 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut imp
     debug_assert!(before <= batch.written, "what was durable up to {before} is so only up to {}", batch.written);
     batch.tell(&Ok(()));
     shared.syncs.since::<R>(began);
+    shared.syncs.set_running(None);
     let mut state = shared.state();
     for Unsynced { mut bytes, .. } in batch.writes {
         if state.buffers.len() < KEPT_BUFFERS && (1..=KEPT_BUFFER).contains(&bytes.capacity()) {

@@ -327,3 +327,18 @@ fn other_settings_are_refused_and_a_cluster_without_acls_needs_force() {
     new.prints("", "migrate switch -force", &[]);
     assert!(old.put("a", "3") && new.value("a").as_deref() == Some("2"));
 }
+
+#[test]
+fn a_catalog_that_takes_seconds_to_read_does_not_prevent_the_switch() {
+    let site = Site::new("migrate-slow");
+    let [old, new] = [1, 2].map(|host| site.agent(host, &["-server", "-bootstrap-expect=1"]).started());
+    old.until("both have a leader", || old.put("kept", "yes") && new.leader().is_some());
+    let (relay, latency) = (format!("{}:8500", site.address(3)), |bytes: &[u8]| {
+        std::time::Duration::from_secs(if bytes.starts_with(b"GET /v1/internal/ui/nodes") { 6 } else { 0 })
+    });
+    crate::process::slow_link::relay(&relay, old.http.clone(), latency);
+    assert_eq!(new.prints("", "migrate start -consul-addr", &[&relay]).matches("Wait for the first copy").count(), 1);
+    new.prints("", "migrate switch -force", &[]);
+    drop(old);
+    assert_eq!(new.value("kept").as_deref(), Some("yes"));
+}

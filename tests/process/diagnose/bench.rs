@@ -34,6 +34,10 @@ fn every_load_reaches_the_agent_and_is_cleaned_up() {
         assert!(requests > 0 && agent.gauge(counter) >= Some(counted + requests), "{line}: {result}");
         assert_eq!(rows(&agent), before, "{line}");
     }
+    let index = || agent.get("/v1/kv/?keys").and_then(|answer| answer.header("X-Consul-Index")?.parse::<u64>().ok()).expect("an index");
+    let start = index();
+    agent.prints("", "bench kv -keys=1 -writes=2 -connections=20 -rate=100 -duration=2s", &[]);
+    assert!(index() - start >= 4, "a few writes are spread over a short run");
     agent.says("bench dns -domain=wrong", &["returned no address", "-domain", "exit 1"]);
     agent.says("bench kv -writes=101", &["\"101\" for flag -writes: must be from 0 to 100"]);
     agent.says("bench kv -prefix=../", &["for flag -prefix: must be a DNS label"]);
@@ -49,7 +53,7 @@ fn a_cluster_with_keys_is_loaded_only_on_request_and_an_interrupt_removes_only_t
     let arguments = ["bench", "kv", "-yes", "-duration=1h", "-http-addr", &agent.http];
     let running = muster().args(arguments).stdout(Stdio::piped()).spawn().expect("it runs");
     agent.await_gauge("rpc.query", 200);
-    kill_process(Pid::from_child(&running), Signal::INT).expect("our own child");
+    kill_process(Pid::from_child(&running), Signal::QUIT).expect("our own child");
     assert!(crate::process::text(&running.wait_with_output().expect("it ends").stdout).contains("p99.9"));
     assert_eq!(rows(&agent)[0], Some(json!(["muster-bench/mine"])));
 }

@@ -47,6 +47,21 @@ fn a_slow_disk_is_named() {
 }
 
 #[test]
+fn a_hung_disk_is_named_although_no_fsync_ends() {
+    if !has("strace on a running process", "sleep 1 & strace -o /dev/null -p $!") {
+        return;
+    }
+    let site = Site::new("doctor-hung");
+    let server = lone(&site, &[]);
+    let options = "-f -qq -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_exit=60000000 -p".split(' ');
+    let mut tracer = site.agent(2, &[]);
+    tracer.process =
+        Command::new("strace").args(options).args(server.process.as_ref().map(|process| process.id().to_string())).spawn().ok();
+    server.until("writes hang", || server.call("PUT", "/v1/kv/a", Some("1"), crate::process::SOON).is_err());
+    server.says("explain leader", &["CRITICAL: n1 is the leader, but writes do not commit", "an fsync has been running for"]);
+}
+
+#[test]
 fn a_nearly_full_disk_is_named() {
     if !has_namespaces() {
         return;

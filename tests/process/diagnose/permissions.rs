@@ -22,9 +22,16 @@ fn a_registration_or_dns_token_that_lacks_a_permission_is_named() {
     for (token, reason) in [(of_web.as_str(), "its token lacks node:read on n2"), ("unknown", "SERVFAIL"), (ROOT, "resolves to")] {
         server.must(ROOT, "PUT /v1/agent/token/dns", &json!({"Token": token}));
         server.says_to(ROOT, "explain dns web.service.consul", &[reason]);
+        assert_eq!(server.prints(ROOT, "explain service web", &[]).contains(reason), token != ROOT);
     }
     server.says_to(&of_web, "explain service web", &["has no instance that this token may read", "node:read"]);
     server.says_to(&of_web, "explain service db", &["lacks permission 'service:read' on \"db\""]);
+    let many: String = (0..30).map(|id| format!("services {{ name = \"many\" id = \"m{id}\" }}\n")).collect();
+    let _crowded = crate::process::acl::client(&site, 3, &[CLOSED, &format!("-hcl={many}")]);
+    server.says_to(ROOT, "explain service many", &["Not checked: ", " more unsynced instances on n3"]);
+    let of_job = server.token(r#"key "job" { policy = "read" }"#).secret;
+    server.says_to(&of_job, "explain lock job", &["lacks key:write on job", "Not checked: job/.lock"]);
+    server.says("explain dns 1.0.0.127.in-addr.arpa", &["UNKNOWN", "may not resolve"]);
     assert!(!server.says("explain leader", &["is the leader", "operator:read"]).contains("n1"));
     assert_eq!(server.ask(ROOT, "PUT /v1/event/query/", "{}").status, 400, "users cannot send the query for vitals");
 }

@@ -3,13 +3,10 @@
 use super::lone;
 use crate::process::Site;
 use crate::process::cluster::Cluster;
+use crate::process::slow_link::relay;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::mpsc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 #[test]
 fn the_loss_of_each_further_server_is_explained() {
@@ -52,39 +49,17 @@ fn a_cluster_that_has_not_formed_says_why() {
     second.says("doctor", &["disagree on bootstrap_expect (3, 5)", "acl.enabled is false on n2; true on n1", "exit 2"]);
 }
 
-/// Copies a connection in one direction, with a latency and without a limit on the bandwidth.
-fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
-    let (queue, queued) = mpsc::channel();
-    thread::spawn(move || {
-        let mut buffer = [0; 16_384];
-        while from.read(&mut buffer).is_ok_and(|count| count > 0 && queue.send((Instant::now(), buffer[..count].to_vec())).is_ok()) {}
-    });
-    thread::spawn(move || {
-        let _closed = queued.into_iter().try_for_each(|(read, bytes)| {
-            thread::sleep(latency.saturating_sub(read.elapsed()));
-            to.write_all(&bytes)
-        });
-        to.shutdown(Shutdown::Both)
-    });
-}
-
 #[test]
 fn a_closed_or_slow_link_and_mixed_timers_are_named() {
     let site = Site::new("explain-links");
-    let (near, relay) = (lone(&site, &[]), site.address(12));
+    let (near, outside) = (lone(&site, &[]), site.address(12));
     // Gossip is direct, and RPCs go through the relay.
-    let flags = [format!("-retry-join={}", near.address), format!("-advertise={relay}"), format!("-serf-lan-bind={relay}")];
+    let flags = [format!("-retry-join={}", near.address), format!("-advertise={outside}"), format!("-serf-lan-bind={outside}")];
     let far = site
         .agent(2, &["-server", "-serf-wan-port=-1", "-hcl=performance { raft_multiplier = 8 }", &flags[0], &flags[1], &flags[2]])
         .started();
     near.says("explain leader", &["Server n2", "is unreachable", "Gossip still shows it alive"]);
     far.says("explain leader", &["Server n2 responds, but has had no leader", "Server n1 cannot reach n2"]);
-    let (listener, target) = (TcpListener::bind((relay, 8300)).expect("a free port"), far.address.clone());
-    thread::spawn(move || {
-        for (one, other) in listener.incoming().filter_map(|one| one.ok().zip(TcpStream::connect((&*target, 8300)).ok())) {
-            delay(one.try_clone().expect("a handle"), other.try_clone().expect("a handle"), Duration::from_millis(100));
-            delay(other, one, Duration::from_millis(100));
-        }
-    });
+    relay(&format!("{outside}:8300"), format!("{}:8300", far.address), |_| Duration::from_millis(100));
     near.says("doctor", &["The link between n1 and n2 is slow", "performance.raft_multiplier is 5 on n1; 8 on n2"]);
 }

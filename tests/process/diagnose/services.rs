@@ -52,6 +52,7 @@ fn missing_silent_warning_and_flapping_checks_are_told_apart() {
     for _ in 0..3 {
         update("warning");
         agent.says("explain service job", &["hidden by dns_config.only_passing", r"(a\x1b[2J\u202e b)"]);
+        agent.says("explain node -format=json n1", &["2 of 4 instances served", r"a\u001b[2J\u202e b"]);
         update("passing");
         agent.says("explain service job", &["1 is served", "Only a TTL check"]);
     }
@@ -65,8 +66,9 @@ fn the_verdict_on_a_name_agrees_with_dns_and_offers_the_nearest() {
     let site = Site::new("explain-names");
     let agent = lone(&site, &[]);
     agent.runs("web-1", &Value::Null);
+    agent.runs("my.api-1", &Value::Null);
     for (name, tag) in [("front", "blue"), ("canary", "green")] {
-        agent.must("", "POST /v1/query", &json!({"Name": name, "Service": {"Service": "web", "Tags": [tag]}}));
+        agent.must("", "POST /v1/query", &json!({"Name": name, "Service": {"Service": "web", "Tags": [tag], "Failover": {"NearestN": 1}}}));
     }
     let reverse = format!("{}.in-addr.arpa", agent.address.rsplit('.').collect::<Vec<_>>().join("."));
     for (name, reason) in [
@@ -79,8 +81,11 @@ fn the_verdict_on_a_name_agrees_with_dns_and_offers_the_nearest() {
         ("wbe.service.consul", "wbe is not registered. Did you mean web?"),
         ("n2.node.consul", "Did you mean n1?"),
         ("fornt.query.consul", "Did you mean front?"),
-        ("canary.query.consul", "no healthy instance of web matches"),
+        ("canary.query.consul", "shows no healthy instance of web"),
         ("web.service.dc2.consul", "no datacenter is named dc2. Did you mean dc1?"),
+        ("blue.web.consul", "Did you mean blue.web.service.consul?"),
+        ("my.api.service.consul", "Ask for _my.api._tcp.service"),
+        ("_my.api._tcp.service.consul", "1 is served"),
         ("web.services.consul", "Did you mean web.service.consul?"),
         ("web.service.local", "there are no recursors. Did you mean web.service.consul?"),
     ] {
@@ -91,6 +96,7 @@ fn the_verdict_on_a_name_agrees_with_dns_and_offers_the_nearest() {
     agent.says("explain node m1", &["No node is named m1. Did you mean n1?"]);
     agent.says("explain dns a..b", &["must have labels of 1 to 63 bytes", "exit 1"]);
     agent.says(&format!("explain service {}", "\"".repeat(600)), &["is not registered", "does not fit into a gossip query"]);
+    agent.says("explain node -datacenter=dc2 n1", &["must be a known datacenter: dc1. Did you mean dc1?"]);
     agent.says("doctor -colour", &["exit 3"]);
 }
 

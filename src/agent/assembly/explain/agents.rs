@@ -88,7 +88,11 @@ impl<R: Runtime> Agent<R> {
         let Some(query) = serde_json::from_slice(payload).ok().filter(is_asked) else { return QuestionReply::Nothing };
         let mut vitals = if query.service.is_some() { AgentVitals::default() } else { self.host_vitals() };
         vitals.unsynced = self.unsynced_rows(query.service.as_deref());
+        let registered = |rows: &[UnsyncedRow]| rows.iter().filter(|row| !row.service.is_empty()).count();
+        let all = registered(&vitals.unsynced);
+        vitals.unsynced.truncate(MAX_ROWS);
         loop {
+            vitals.more_unsynced = all - registered(&vitals.unsynced);
             match serde_json::to_vec(&vitals) {
                 Ok(json) if json.len() <= MAX_SAID => return QuestionReply::Answer(json.into()),
                 _ if vitals.unsynced.pop().is_none() => return QuestionReply::Nothing,
@@ -97,7 +101,8 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// This agent's unsynced rows that may belong to `service`, worst first.
+    /// This agent's unsynced rows that may belong to `service`. Those that the asker is sure to see come first, so that
+    /// no hidden row displaces them.
     pub(super) fn unsynced_rows(&self, service: Option<&str>) -> Vec<UnsyncedRow> {
         let (view, node) = (self.local().view(), self.config().node_name.as_str());
         let rows = self.local().sync_obstacles().into_iter().map(|(id, obstacle)| {
@@ -105,8 +110,9 @@ impl<R: Runtime> Agent<R> {
             UnsyncedRow { obstacle, node: node.to_owned(), id: id.to_string(), service }
         });
         let may_belong = |row: &UnsyncedRow, name| !row.id.is_empty() && (row.service.is_empty() || fold(&row.service) == fold(name));
-        let rows: BTreeSet<_> = rows.filter(|row| service.is_none_or(|name| may_belong(row, name))).collect();
-        rows.into_iter().take(MAX_ROWS).collect()
+        let mut rows: Vec<_> = rows.filter(|row| service.is_none_or(|name| may_belong(row, name))).collect();
+        rows.sort_by_cached_key(|row| (!row.id.is_empty(), row.service.is_empty(), row.obstacle.clone()));
+        rows
     }
 
     fn host_vitals(&self) -> AgentVitals {

@@ -1,17 +1,18 @@
 //! The evidence about a DNS name.
 
 use super::{Collector, Conclusion, undecided};
-use crate::acl::Resource;
+use crate::acl::{Resource, Rights};
 use crate::agent::http::Backend;
 use crate::agent::wire::Refusal;
 use crate::api::ApiError;
 use crate::api::explain::Severity;
 use crate::config::AgentTokenKind;
 use crate::dns::{OwnedName, has_label, target_of};
-use crate::logic::explain::{DnsRules, DnsTarget};
-use crate::logic::query::{Execution, Query, RowFilter, Rows};
+use crate::logic::explain::DnsTarget;
+use crate::logic::query::{Execution, Query, ReadOptions, RowFilter, Rows};
 use crate::model::{Datacenter, Requester, quote};
 use crate::runtime::Runtime;
+use futures_util::FutureExt;
 use std::collections::BTreeSet;
 
 fn settled(name: String, severity: Severity, code: &'static str, outcome: String) -> Conclusion {
@@ -24,9 +25,20 @@ impl<R: Runtime> Collector<'_, R> {
         access.or_default(access.token(AgentTokenKind::Dns))
     }
 
-    pub(super) async fn dns_rules(&self) -> Result<DnsRules, Refusal> {
-        let rights = self.agent.subscriptions().rights(&self.dns_requester()).await?;
-        Ok(DnsRules { only_passing: self.agent.0.dns.settings().only_passing, rights })
+    /// The rights of the DNS token. If it has none, that is reported, and they restrict nothing further.
+    pub(super) async fn check_dns_token(&mut self) -> Rights {
+        if !self.agent.config().listen.dns.is_empty() {
+            match self.dns_rights().await {
+                Ok(rights) => return rights,
+                Err(refusal) if refusal.is_denial() => self.inquiry.report_unknown_dns_token(),
+                Err(refusal) => self.inquiry.could_not_ask(format!("the permissions of the DNS token: {refusal}")),
+            }
+        }
+        Rights::UNRESTRICTED
+    }
+
+    async fn dns_rights(&self) -> Result<Rights, Refusal> {
+        self.agent.subscriptions().rights(&self.dns_requester()).await
     }
 
     pub(super) async fn dns(&mut self, name: String) -> Result<Conclusion, ApiError> {
@@ -50,8 +62,8 @@ impl<R: Runtime> Collector<'_, R> {
             DnsTarget::Node(ref node) => self.require(Resource::Node, node)?,
             DnsTarget::PreparedQuery(_) | DnsTarget::Reverse(_) | DnsTarget::Datacenter(_) => {}
         }
-        let rules = match self.dns_rules().await {
-            Ok(rules) => rules,
+        let rights = match self.dns_rights().await {
+            Ok(rights) => rights,
             Err(refusal) if refusal.is_denial() => {
                 return Ok(settled(
                     name,
@@ -65,7 +77,7 @@ impl<R: Runtime> Collector<'_, R> {
                 return Ok(undecided(name));
             }
         };
-        let Some(conclusion) = self.look_up(name.clone(), target, rules).await else { return Ok(undecided(name)) };
+        let Some(conclusion) = self.look_up(name.clone(), target, rights).await else { return Ok(undecided(name)) };
         let config = self.agent.0.reloaded.load();
         let is_too_old =
             |millis| !config.dns.use_cache && (!config.dns.allow_stale || u128::from(millis) > config.dns.max_stale.as_millis());
@@ -76,10 +88,10 @@ impl<R: Runtime> Collector<'_, R> {
         Ok(conclusion)
     }
 
-    async fn look_up(&mut self, name: String, target: DnsTarget, rules: DnsRules) -> Option<Conclusion> {
+    async fn look_up(&mut self, name: String, target: DnsTarget, rights: Rights) -> Option<Conclusion> {
         Some(match target {
             DnsTarget::Service(service, tag, label) => {
-                let mut evidence = self.service_evidence(&service, tag.into_iter().collect(), rules).await?;
+                let mut evidence = self.service_evidence(&service, tag.into_iter().collect(), rights).await?;
                 if let Some(label) = label {
                     evidence.instances.retain(|instance| has_label(instance, &label));
                     if evidence.instances.is_empty() {
@@ -93,7 +105,7 @@ impl<R: Runtime> Collector<'_, R> {
                 let query = Query::CatalogNode { node: node.clone(), choice: RowFilter::default() };
                 let Rows::NodeServices(found) = self.read("the catalog", query).await? else { return None };
                 let others = if found.is_none() { self.node_names().await } else { Vec::new() };
-                Box::new(move |inquiry| inquiry.explain_node_name(&name, &node, found.as_ref().map(|found| &*found.node), &others, &rules))
+                Box::new(move |inquiry| inquiry.explain_node_name(&name, &node, found.as_ref().map(|found| &*found.node), &others, &rights))
             }
             DnsTarget::Reverse(address) => {
                 let found = match self.read("the catalog", Query::AtAddress { address }).await? {
@@ -102,7 +114,7 @@ impl<R: Runtime> Collector<'_, R> {
                     _ => None,
                 };
                 Box::new(move |inquiry| {
-                    inquiry.explain_reverse_name(&name, address, found.as_ref().map(|(kind, owner)| (*kind, owner.as_str())), &rules)
+                    inquiry.explain_reverse_name(&name, address, found.as_ref().map(|(kind, owner)| (*kind, owner.as_str())), &rights)
                 })
             }
             DnsTarget::PreparedQuery(query) => return self.prepared_query(name, query).await,
@@ -117,6 +129,21 @@ impl<R: Runtime> Collector<'_, R> {
         let (mut in_dns, mut others) = (0, Vec::new());
         if let Ok(visible) = &executed {
             let Rows::Executed(of_dns) = self.read_as(self.dns_requester(), "the prepared query", execute).await? else { return None };
+            if visible.instances.is_empty() && of_dns.as_ref().is_ok_and(|result| result.wants_failover()) {
+                let options = ReadOptions {
+                    mode: self.mode.clone()?.ok()?,
+                    dc: self.dc.clone(),
+                    requester: self.dns_requester(),
+                    ..ReadOptions::default()
+                };
+                let found = self.agent.fail_over(query.clone(), Execution::default(), options).boxed().await;
+                let found = found.map_err(|why| self.inquiry.could_not_ask(format!("the failover: {why}"))).ok()?;
+                if let Some(dc) = found.datacenter.filter(|_| !found.instances.is_empty()) {
+                    return Some(settled(name, Severity::Warning, "failover", format!("resolves to instances in {dc}, by failover.")));
+                } else if found.silent > 0 {
+                    self.inquiry.could_not_ask(format!("{} of the failover's datacenters: no response", found.silent));
+                }
+            }
             let places: BTreeSet<_> =
                 of_dns.iter().flat_map(|all| all.instances.iter()).map(|one| (one.service.node(), one.service.id())).collect();
             in_dns = visible.instances.iter().filter(|one| places.contains(&(one.service.node(), one.service.id()))).count();

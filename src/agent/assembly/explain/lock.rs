@@ -25,6 +25,8 @@ impl<R: Runtime> Collector<'_, R> {
                 };
                 let timers = self.server("the lock-delay", ServerTopic::Lock(key.clone())).await.lock;
                 found.push(LockEvidence { key, entry, timers, ..LockEvidence::default() });
+            } else {
+                self.inquiry.could_not_ask(format!("{key}: the token lacks key:read on it"));
             }
         }
         let relevance = |one: &LockEvidence| {

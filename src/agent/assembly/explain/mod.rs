@@ -13,7 +13,7 @@ use crate::agent::assembly::handle::Agent;
 use crate::agent::wire::RequestError;
 use crate::api::ApiError;
 use crate::api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
-use crate::logic::explain::{AgentEvidence, DnsRules, Inquiry, ServiceEvidence};
+use crate::logic::explain::{AgentEvidence, Inquiry, ServiceEvidence, listed, suggestion};
 use crate::logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
 use crate::model::Requester;
 use crate::runtime::{Runtime, timeout};
@@ -51,6 +51,13 @@ impl<R: Runtime> Agent<R> {
         if let (Some(dc), ExplainSubject::Leader | ExplainSubject::Cluster | ExplainSubject::Dns(_)) = (&dc, &subject) {
             return Err(ApiError::bad_request(format!("dc {dc:?} must be this agent's datacenter here: ask an agent there")).into());
         }
+        if let Some(dc) = &dc {
+            let known = crate::agent::http::Backend::datacenters(self).boxed().await?;
+            if !known.contains(dc) {
+                let (hint, all) = (suggestion(dc, &known), listed(&known));
+                return Err(ApiError::bad_request(format!("dc {dc:?} must be a known datacenter: {all}.{hint}")).into());
+            }
+        }
         let rights = match self.subscriptions().rights(requester).await {
             // The missing leader may be the reason why the token cannot be resolved.
             Err(error) if !error.is_denial() && matches!(subject, ExplainSubject::Leader | ExplainSubject::Cluster) => {
@@ -65,6 +72,7 @@ impl<R: Runtime> Agent<R> {
         };
         let inquiry = Inquiry::new(R::wall(), rights, &if dc.is_none() { self.lan().members() } else { Default::default() });
         let mut collector = Collector { agent: self, requester, dc, is_quick, mode: None, inquiry };
+        collector.inquiry.only_passing = self.0.dns.settings().only_passing;
         let conclude = match subject {
             ExplainSubject::Service { name, tags } => collector.service(name, tags).boxed(),
             ExplainSubject::Node(name) => collector.node(name).boxed(),
@@ -139,8 +147,7 @@ impl<R: Runtime> Collector<'_, R> {
 
     async fn service(&mut self, name: String, tags: Vec<String>) -> Result<Conclusion, ApiError> {
         self.require(Resource::Service, &name)?;
-        let only_passing = self.agent.0.dns.settings().only_passing;
-        let dns = self.dns_rules().await.unwrap_or(DnsRules { only_passing, rights: Rights::UNRESTRICTED });
+        let dns = self.check_dns_token().await;
         let Some(evidence) = self.service_evidence(&name, tags, dns).await else { return Ok(undecided(name)) };
         Ok(Box::new(move |inquiry| {
             let mut served = inquiry.explain_service(&evidence);
@@ -149,10 +156,11 @@ impl<R: Runtime> Collector<'_, R> {
         }))
     }
 
-    async fn service_evidence(&mut self, name: &str, tags: Vec<String>, dns: DnsRules) -> Option<ServiceEvidence> {
+    async fn service_evidence(&mut self, name: &str, tags: Vec<String>, dns: Rights) -> Option<ServiceEvidence> {
         let name = name.to_owned();
         // Before the catalog is read, so that an instance which is being synced is in one of the two.
         let agents = self.agents(VitalsQuery { node: None, service: Some(name.clone()) }).await;
+        agents.iter().for_each(|agent| self.inquiry.note_truncation(agent));
         let mut unsynced: Vec<_> = agents.into_iter().flat_map(|agent| agent.vitals.unsynced).collect();
         if self.is_quick && self.dc.is_none() && self.require(Resource::Node, self.agent.config().node_name.as_str()).is_ok() {
             unsynced = self.agent.unsynced_rows(Some(&name));
@@ -217,6 +225,9 @@ impl<R: Runtime> Collector<'_, R> {
         let (servers, (agents, catalog)) = tokio::join!(biased; agent.survey_servers(&mut of_servers, Some(requester), is_quick).boxed(), async {
             (self.agents(VitalsQuery::default()).await, self.read("the catalog", Query::WholeCatalog).await)
         });
+        if catalog.is_some() {
+            self.check_dns_token().await;
+        }
         self.inquiry.diagnosis.not_asked.extend(of_servers.diagnosis.not_asked);
         self.inquiry.diagnosis.agent_load = of_servers.diagnosis.agent_load;
         let catalog = if let Some(Rows::WholeNodes(nodes)) = catalog { nodes } else { Vec::new() };

@@ -209,7 +209,13 @@ impl<R: Runtime> Agent<R> {
                 _ => {}
             }
         }
-        ServerVitals { load: self.load_counters(metrics), ..vitals }
+        let (peers, format) = (raft.peers(), raft.view().state.format());
+        for server in servers.iter() {
+            let contact = peers.get(&server.id).and_then(|peer| peer.last_contact);
+            vitals.in_contact.extend(contact.filter(|age| *age < self.config().raft.max_round_trip()).map(|_| server.name.to_string()));
+            vitals.too_old.extend((server.format < format).then(|| server.name.to_string()));
+        }
+        ServerVitals { load: self.load_counters(metrics), pending_fsync: raft.pending_fsync(), ..vitals }
     }
 
     async fn round_trip_to(&self, to: SocketAddr) -> Result<Duration, String> {
