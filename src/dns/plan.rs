@@ -86,6 +86,7 @@ pub fn found_nothing(rows: &Rows) -> bool {
         | Rows::CheckHistories(_)
         | Rows::Autopilot(_)
         | Rows::Usage(_)
+        | Rows::Page(_)
         | Rows::Trust(_)
         | Rows::Sessions(_)
         | Rows::Located(_)

@@ -69,6 +69,8 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
             }
             false
         }
+        // It was built from visible rows only.
+        Rows::Page(_) => false,
         // These are allowed or denied as a whole.
         Rows::Absent
         | Rows::Autopilot(_)

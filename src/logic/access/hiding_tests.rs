@@ -3,6 +3,7 @@
 use super::tests::rights;
 use super::{AnswerByNode, Unprotected, answer_for};
 use crate::acl::{Resource, Rights};
+use crate::logic::query::browse::{Browse, BrowseSubject};
 use crate::logic::query::{Execution, HealthFilter, Query, RowFilter, Rows, ServiceView};
 use crate::model::{Key, NodeId, NodeName, Secret, SessionId, Timestamp};
 use crate::state::arbitrary::a_command;
@@ -54,6 +55,17 @@ fn queries() -> Vec<Query> {
     }
     for key in KEYS.map(|key| move || Key::from(key)) {
         all.extend([Query::KvGet { key: key() }, Query::KvList { prefix: key() }, Query::KvKeys { prefix: key(), separator: "b".into() }]);
+    }
+    let mut subjects = vec![BrowseSubject::Services, BrowseSubject::Nodes, BrowseSubject::CheckChanges, BrowseSubject::Locks(None)];
+    subjects.extend(KEYS.map(|key| BrowseSubject::Keys(key.into())));
+    subjects.extend(["s", "t"].map(|service| BrowseSubject::InstancesOf(service.to_owned())));
+    for node in NODES {
+        subjects.push(BrowseSubject::InstancesOn(node.to_owned()));
+        subjects.extend([None, Some("p".to_owned())].map(|id| BrowseSubject::Checks(node.to_owned(), id)));
+    }
+    for search in ["", "tag:u", "node:a", "b", "critical"] {
+        let browse = |subject: &BrowseSubject| Browse { search: search.to_owned(), ..Browse::first(9, subject.clone()) };
+        all.extend(subjects.iter().map(|subject| Query::Browse(Box::new(browse(subject)))));
     }
     all.extend(txn_reads().into_iter().map(|read| Query::Txn { reads: vec![read] }));
     all

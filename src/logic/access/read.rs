@@ -4,6 +4,7 @@ use super::filter::{Visibility, filter_rows};
 use super::txn_reads::hide_txn_reads;
 use super::write::{authorize_txn_read, txn_errors};
 use crate::acl::{Access, Denial, Permission, Resource, Rights};
+use crate::logic::query::browse::Browse;
 use crate::logic::query::{AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv};
 use crate::model::simulation::if_planted;
 use crate::model::{Key, Secret};
@@ -89,6 +90,7 @@ impl RestrictedRead<'_> {
             | Query::Sessions
             | Query::SessionsOfNode { .. }
             | Query::PreparedQueries { id: None } => self.dated(self.filtered(query)),
+            Query::Browse(browse) => self.page(browse)?,
             Query::ViewOf { view, .. } => self.answer(&view.query())?,
             Query::AutopilotConfiguration | Query::Usage => rights.require(Resource::Operator.read(), "").map(|()| query.answer(state))?,
             Query::PreparedQueries { id: Some(_) } | Query::ExplainPrepared { .. } => self.dated(self.definition(query)?),
@@ -122,6 +124,11 @@ impl RestrictedRead<'_> {
                 | AclQuery::Grant(..),
             ) => rights.require(Resource::Acl.read(), "").map(|()| self.dated(self.filtered(query)))?,
         })
+    }
+
+    fn page(&self, browse: &Browse) -> Result<Answer, Denial> {
+        browse.subject.key_prefix().map_or(Ok(()), |prefix| self.may_list(&prefix))?;
+        Ok(self.dated(browse.answer(self.state, self.rights)))
     }
 
     fn may_list(&self, prefix: &Key) -> Result<(), Denial> {

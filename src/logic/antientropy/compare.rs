@@ -5,6 +5,7 @@ use super::belief::{Belief, Beliefs, CatalogRead};
 use super::due::DueWrites;
 use super::interface::{SyncOutput, WriteSubject};
 use super::machine::AntiEntropy;
+use crate::logic::local::CATALOG_MAINTENANCE;
 use crate::logic::query::WholeNode;
 use crate::model::{Instant, TagAuthority};
 use crate::state::checks::{CheckSpec, SERF_HEALTH};
@@ -91,7 +92,7 @@ impl AntiEntropy {
             }
         }
         let gone = |(id, belief): &(&Arc<str>, &Belief<CheckSpec>)| {
-            let known = self.view.checks.contains_key(*id) || ***id == *SERF_HEALTH;
+            let known = self.view.checks.contains_key(*id) || ***id == *SERF_HEALTH || id.starts_with(CATALOG_MAINTENANCE);
             // The check is removed together with its service.
             let goes =
                 belief.row().is_some_and(|row| self.due.services.contains_key(row.service_id.as_str()) && self.is_gone(&row.service_id));

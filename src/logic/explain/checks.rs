@@ -3,7 +3,8 @@
 use super::Inquiry;
 use super::words::{argument, excerpt, since};
 use crate::api::explain::{Finding, Severity};
-use crate::logic::local::{NODE_MAINTENANCE, is_maintenance};
+use crate::logic::local::{CATALOG_MAINTENANCE, NODE_MAINTENANCE, is_maintenance};
+use crate::logic::query::browse::HealthGrade;
 use crate::model::Timestamp;
 use crate::state::checks::{Check, SERF_HEALTH};
 
@@ -22,6 +23,11 @@ impl Inquiry {
                 format!("node {node} is in maintenance{}{when}", excerpt(check.notes())),
                 format!("When the work is done, run 'muster maint -disable' on {node}."),
             ),
+            id if id.starts_with(CATALOG_MAINTENANCE) => {
+                let (code, what) = if id == CATALOG_MAINTENANCE { ("node-maintenance", node) } else { ("service-maintenance", "it") };
+                let next_step = format!("When the work is done, end it in the web UI, or deregister the check {id} from the catalog.");
+                (code, format!("{what} is in maintenance{}{when}", excerpt(check.notes())), next_step)
+            }
             id if is_maintenance(id) => (
                 "service-maintenance",
                 format!("it is in maintenance{}{when}", excerpt(check.notes())),
@@ -38,7 +44,7 @@ impl Inquiry {
             (false, true) => "is hidden by dns_config.only_passing",
             (false, false) => "is in DNS, but not in ?passing queries",
         };
-        let severity = if check.status().is_critical() && !is_maintenance(check.id()) { Severity::Critical } else { Severity::Warning };
+        let severity = if HealthGrade::of(check) == HealthGrade::Critical { Severity::Critical } else { Severity::Warning };
         self.add(severity, code, format!("{subject} {effect}: {cause}.")).about(node, check.service_id()).began(began).advise(next_step)
     }
 }

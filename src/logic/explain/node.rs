@@ -6,7 +6,7 @@ use super::{AgentEvidence, Inquiry};
 use crate::acl::Resource;
 use crate::api::explain::Severity;
 use crate::gossip::MemberStatus;
-use crate::logic::local::NODE_MAINTENANCE;
+use crate::logic::local::{CATALOG_MAINTENANCE, NODE_MAINTENANCE};
 use crate::logic::query::WholeNode;
 use crate::model::Timestamp;
 use crate::state::checks::SERF_HEALTH;
@@ -43,7 +43,7 @@ impl Inquiry {
                     .advise(revive(name));
                 "is dead or unreachable"
             }
-            _ if failed().any(|check| check.id() == NODE_MAINTENANCE) => "is in maintenance",
+            _ if failed().any(|check| matches!(check.id(), NODE_MAINTENANCE | CATALOG_MAINTENANCE)) => "is in maintenance",
             Some(MemberStatus::Leaving | MemberStatus::Left) => "is leaving",
             None if rows.checks.iter().all(|check| check.id() != SERF_HEALTH) => "is an external node without an agent",
             _ => "is alive",

@@ -33,6 +33,7 @@ pub(crate) fn request(query: &Query) -> Option<Result<ConsulRequest, String>> {
         Query::KvAt { .. } | Query::KvListAt { .. } | Query::KvHistory { .. } | Query::KvChanges { .. } => {
             return Some(Err(ONLY_IN_MUSTER.to_owned()));
         }
+        Query::Browse(browse) if browse.subject.key_prefix().is_some() => return Some(Err(ONLY_IN_MUSTER.to_owned())),
         Query::Session { id } => format!("session/info/{id}"),
         Query::Sessions => "session/list".to_owned(),
         Query::SessionsOfNode { node } => format!("session/node/{}", escaped(node)),

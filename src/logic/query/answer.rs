@@ -101,6 +101,8 @@ pub enum Rows {
     Auth(Vec<AuthRow>),
     /// The trust bundle, if there is a built-in CA.
     Trust(Option<Arc<TrustBundle>>),
+    /// One page of a list of the web UI.
+    Page(Box<super::browse::BrowsedPage>),
 }
 
 /// An instance with its node and, if requested, its checks, node checks first.
@@ -183,6 +185,7 @@ impl Query {
                 IndexMarks::at(state.nodes().index().max(state.services().index())),
                 Rows::Usage(Box::new(CatalogUsage::of(state))),
             ),
+            Query::Browse(browse) => browse.answer(state, &crate::acl::Rights::UNRESTRICTED),
             Query::Trust => {
                 Answer::new(IndexMarks::at(state.identity().trust_index()), Rows::Trust(state.identity().ca().map(|ca| ca.trust.clone())))
             }

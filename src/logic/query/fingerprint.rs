@@ -83,6 +83,7 @@ impl Fingerprint {
             | Rows::Keys(_)
             | Rows::Autopilot(_)
             | Rows::Usage(_)
+            | Rows::Page(_)
             | Rows::Trust(_)
             | Rows::Absent
             | Rows::Txn(_) => {

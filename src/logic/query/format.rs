@@ -23,7 +23,7 @@ impl Query {
             Query::Acl(AclQuery::Auth(_)) => FormatLevel::IDENTITY,
             Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
             Query::HealthHistory { .. } => FormatLevel::ACL,
-            Query::Usage => FormatLevel::LATER_CONSUL,
+            Query::Usage | Query::Browse(_) => FormatLevel::LATER_CONSUL,
             Query::Trust => FormatLevel::IDENTITY,
             Query::Txn { reads } => reads.iter().map(TxnRead::needs).max().unwrap_or(FormatLevel::FIRST),
             Query::KvGet { .. }

@@ -5,6 +5,7 @@ mod acl;
 mod answer;
 mod auth;
 mod blocking;
+pub mod browse;
 mod catalog;
 mod choice;
 mod fields;
@@ -239,6 +240,8 @@ pub enum Query {
     Usage,
     /// The roots and the revocation list of the built-in CA.
     Trust,
+    /// One page of a list of the web UI.
+    Browse(Box<browse::Browse>),
 }
 
 /// The service views that a subscription supports. A separate type from [`Query`], so that queries cannot nest.
@@ -282,6 +285,7 @@ impl Query {
             Query::HealthNode { node, .. } => vec![Topic::NodeChecks(fold(node))],
             Query::WholeNode { node } => vec![Topic::Node(fold(node)), Topic::NodeChecks(fold(node))],
             Query::AtAddress { .. } | Query::Usage => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services)],
+            Query::Browse(browse) => browse.topics(),
             Query::Trust => vec![Topic::Table(Table::Trust)],
             Query::WholeCatalog => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services), Topic::Table(Table::Checks)],
             Query::AutopilotConfiguration => vec![Topic::Table(Table::Autopilot)],

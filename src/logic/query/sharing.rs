@@ -171,6 +171,7 @@ impl Query {
             Query::CatalogNode { node, .. } => (services.on(&fold(node)).take(LONG_FROM).count(), catalog),
             Query::CatalogNodes { .. } => (nodes.len(), (nodes.index(), 0)),
             Query::CatalogServices { .. } | Query::Usage => (services.len(), (catalog.0, 0)),
+            Query::Browse(browse) => (browse.rows_to_visit(state), (state.last_change(), state.kv().version().1)),
             Query::Sessions => (state.sessions().len(), (state.sessions().marks().index, 0)),
             _ => return None,
         };

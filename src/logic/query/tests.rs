@@ -1,3 +1,4 @@
+use super::browse::{Browse, BrowseSubject};
 use super::{Answer, BlockingDecision, HealthFilter, Instance, Query, RowFilter, RowShape, Rows, Wait, judge, patience};
 use crate::model::codec::{decode, encode};
 use crate::model::{Index, Key, NodeName, Timestamp, Topic};
@@ -134,6 +135,13 @@ fn a_query() -> impl Strategy<Value = Query> {
         2 => (node(), a_choice()).prop_map(|(node, choice)| Query::HealthNode { node, choice }),
         2 => node().prop_map(|node| Query::WholeNode { node }),
         1 => Just(Query::WholeCatalog),
+        4 => prop_oneof![
+            proptest::sample::select(vec![BrowseSubject::Services, BrowseSubject::Nodes, BrowseSubject::CheckChanges]),
+            "[st]".prop_map(BrowseSubject::InstancesOf),
+            node().prop_map(BrowseSubject::InstancesOn),
+            (node(), proptest::option::of("[pq]")).prop_map(|(node, id)| BrowseSubject::Checks(node, id)),
+        ]
+        .prop_map(|subject| Query::Browse(Box::new(Browse::first(9, subject)))),
         2 => "10[.]0[.]0[.][01]".prop_map(|address| Query::AtAddress { address: address.parse().unwrap() }),
         1 => node().prop_map(|name| Query::NodeBelow { name }),
         1 => Just(Query::Coordinates { nodes: None }),
@@ -148,6 +156,7 @@ fn sleeps_through_equal_rows(query: &Query) -> bool {
         | Query::KvKeys { .. }
         | Query::AutopilotConfiguration
         | Query::Usage
+        | Query::Browse(_)
         | Query::Trust
         | Query::Session { .. }
         | Query::Sessions

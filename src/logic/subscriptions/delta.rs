@@ -87,6 +87,7 @@ impl ViewRows<'_> {
             | Rows::Explained(_)
             | Rows::Autopilot(_)
             | Rows::Usage(_)
+            | Rows::Page(_)
             | Rows::Trust(_) => None,
         }
     }

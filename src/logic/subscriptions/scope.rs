@@ -60,6 +60,7 @@ impl Query {
             | Query::Coordinates { .. }
             | Query::AutopilotConfiguration
             | Query::Usage
+            | Query::Browse(_)
             | Query::Trust => None,
         }
     }

@@ -56,6 +56,11 @@ impl CheckHistories {
         self.0.get(key_of(check)).map_or(&[], |row| &row.changes)
     }
 
+    /// When each check last changed its status, with its lowercase node name and its ID. Registrations do not count.
+    pub fn last_changes(&self) -> impl Iterator<Item = (Timestamp, &str, &str)> {
+        self.0.iter().filter(|row| row.changes.len() > 1).map(|row| (row.changes[0].at, &*row.home.folded, &*row.id))
+    }
+
     /// Records that `new` replaces `old`.
     pub(in crate::state) fn record(&mut self, at: Timestamp, old: Option<&Check>, new: &Check) {
         // History from another instance must not leak to readers of this one.

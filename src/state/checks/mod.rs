@@ -88,6 +88,11 @@ impl CheckTable {
         all.filter(move |row| row.status() == status)
     }
 
+    /// The checks that are not passing, ordered by node and ID.
+    pub fn failing(&self) -> impl Iterator<Item = &Arc<Check>> {
+        self.failing.iter()
+    }
+
     /// Number of checks.
     pub fn len(&self) -> usize {
         self.rows.len()

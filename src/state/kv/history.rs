@@ -169,6 +169,11 @@ impl History {
         self.since = self.since.max(index);
     }
 
+    /// The changes, newest first, without those of bulk deletions.
+    pub fn newest_first(&self) -> impl Iterator<Item = &Arc<Change>> {
+        self.changes.values().rev().take_while(|change| change.index > self.since)
+    }
+
     /// The changes of one key, the oldest first.
     pub fn of_key(&self, key: &Key) -> impl Iterator<Item = Arc<Change>> {
         let places = self.by_key.range((key.clone(), 0)..).take_while(move |(changed, _)| changed == key);
