@@ -23,6 +23,7 @@ pub mod rpc;
 pub mod runtime;
 pub mod state;
 pub mod tls;
+mod ui;
 pub mod watch;
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         cache: tuning::cache(reader),
         limits: tuning::limits(reader),
         sessions: tuning::sessions(reader),
-        http: tuning::http(reader),
+        http: tuning::http(reader, profile),
         dns: dns::dns(reader),
         discovery_max_stale: reader.span("discovery_max_stale", Duration::ZERO, Duration::ZERO),
         default_query_time: times.0,

@@ -57,9 +57,9 @@ mod tests {
 
     #[test]
     fn what_changed_is_told_by_when_it_takes_effect() {
-        let before = of(r#"log_level = "info" service { name = "web" port = 1 } ports { http = 1 } ui = true"#);
-        let same = of(r#"ports { http = 1 } ui = false log_level = "info" service { port = 1 name = "web" }"#);
-        assert_eq!(before.given.changes(&same.given), ChangedKeys { ignored: vec!["ui"], ..ChangedKeys::default() });
+        let before = of(r#"log_level = "info" service { name = "web" port = 1 } ports { http = 1 } ui_dir = "a""#);
+        let same = of(r#"ports { http = 1 } ui_dir = "b" log_level = "info" service { port = 1 name = "web" }"#);
+        assert_eq!(before.given.changes(&same.given), ChangedKeys { ignored: vec!["ui_dir"], ..ChangedKeys::default() });
         let after = of(r#"log_level = "warn" service { name = "web" port = 2 } check { name = "c" ttl = "1s" } retry_max = 3"#);
         let changes = before.given.changes(&after.given);
         assert_eq!(changes.live, ["check", "log_level", "service"]);

@@ -76,7 +76,8 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
     ),
     ("peering", Lost, "There is no cluster peering.", "If this cluster has peers, federate with retry_join_wan instead."),
     ("snapshot_agent", Lost, "No snapshots are saved on a schedule.", "Run 'muster snapshot save' from a timer."),
-    ("ui", Lost, "There is no web UI: /ui/ responds with 404.", "Use 'muster members', 'muster catalog' and 'muster kv', or the HTTP API."),
+    ("ui_dir ui_config.dir", Lost, "A custom web UI is not served.", "Set ui_config.enabled for the built-in one, or use a web server."),
+    ("ui_config.metrics", Lost, "The web UI draws no metrics.", "Link to your dashboards with ui_config.dashboard_url_templates."),
     (
         "telemetry.statsite telemetry.circonus",
         Lost,
@@ -272,12 +273,12 @@ mod tests {
     #[test]
     fn the_worst_comes_first_and_a_feature_that_is_off_is_harmless() {
         check(
-            r#"disable_update_check = true start_join = ["a"] ui = true audit { enabled = true } auto_encrypt { tls = true } bogus = 1"#,
-            &[(Unprotected, "audit"), (Lost, "ui"), (Changed, "start_join"), (Harmless, "disable_update_check")],
+            r#"disable_update_check = true start_join = ["a"] ui_dir = "a" audit { enabled = true } auto_encrypt { tls = true } bogus = 1"#,
+            &[(Unprotected, "audit"), (Lost, "ui_dir"), (Changed, "start_join"), (Harmless, "disable_update_check")],
         );
         check(
-            r#"ui = false partition = "default" peering { enabled = false } limits { request_limits { mode = "disabled" read_rate = -1 } }"#,
-            &[(Harmless, "limits.request_limits partition peering ui")],
+            r#"ui_dir = "" partition = "default" peering { enabled = false } limits { request_limits { mode = "disabled" read_rate = -1 } }"#,
+            &[(Harmless, "limits.request_limits partition peering ui_dir")],
         );
     }
 

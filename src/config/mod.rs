@@ -35,6 +35,7 @@ mod tls;
 mod tls_names;
 mod tree;
 mod tuning;
+mod ui;
 mod watch;
 
 #[cfg(test)]
@@ -68,6 +69,7 @@ pub use tls::{TlsFiles, TlsSettings};
 pub use tls_names::{CipherSuites, TlsVersion};
 pub(crate) use tree::ConfigTree;
 pub use tuning::{MAX_SESSION_TTL, MAX_VALUE_BYTES};
+pub use ui::UiSettings;
 pub use watch::{HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler, WatchTarget};
 
 use crate::model::{CheckDefinition, Datacenter, MemberTags, NodeId, NodeName, ServiceDefinition};
@@ -361,6 +363,8 @@ pub struct HttpTuning {
     pub max_header_bytes: usize,
     /// `disable_http_unprintable_char_filter`.
     pub allow_unprintable: bool,
+    /// `ui_config`; `None` if the web UI is off.
+    pub ui: Option<UiSettings>,
 }
 
 /// The `dns_config` block and related top-level keys.

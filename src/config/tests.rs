@@ -302,8 +302,8 @@ fn tagged_addresses_add_to_those_that_are_advertised() {
 
 #[test]
 fn what_has_no_effect_yet_is_named() {
-    let config = parse("dns_config { prefer_namespace = true } ui = true connect { enabled = true }").unwrap();
-    assert_eq!(config.ignored_keys, ["connect", "dns_config.prefer_namespace", "ui"]);
+    let config = parse("dns_config { prefer_namespace = true } ui_dir = \"a\" connect { enabled = true }").unwrap();
+    assert_eq!(config.ignored_keys, ["connect", "dns_config.prefer_namespace", "ui_dir"]);
     assert_eq!(config.warnings, Vec::<String>::new());
 }
 

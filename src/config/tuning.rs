@@ -179,7 +179,7 @@ fn connections(reader: &mut SettingsReader<'_>, path: &str, unless_set: u32) -> 
 }
 
 /// `http_config`; 0 header bytes is the default, 1 MiB.
-pub(super) fn http(reader: &mut SettingsReader<'_>) -> HttpTuning {
+pub(super) fn http(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> HttpTuning {
     let writers = networks(reader, "http_config.allow_write_http_from");
     let mebibyte = 1024 * 1024;
     let max_header_bytes = match reader.int("http_config.max_header_bytes", 0, 0, 64 * mebibyte) {
@@ -192,6 +192,7 @@ pub(super) fn http(reader: &mut SettingsReader<'_>) -> HttpTuning {
         allow_write_http_from: writers.into_iter().map(|network| (network.ip, network.length)).collect(),
         allowed_hosts: host_names(reader, "http_config.allowed_hosts"),
         max_header_bytes: max_header_bytes as usize,
+        ui: super::ui::ui(reader, profile),
         allow_unprintable: reader.switch("disable_http_unprintable_char_filter", false),
     }
 }

@@ -26,7 +26,7 @@ const LAYERINGS: [Layering; 3] = [
             "filter gossip health state watch",
             "api",
             "logic",
-            "dns",
+            "dns ui",
             "runtime",
             "tls",
             "rpc",

@@ -16,8 +16,9 @@ fn size<P: 'static, A: 'static, B, F: Future>(_make: impl FnOnce(&'static P, &'s
 #[test]
 fn a_connection_holds_little_for_the_request_it_answers() {
     let client = Ipv4Addr::LOCALHOST.into();
-    let answering =
-        size(|shared: &'static SharedHttp<Agent<Tokio>>, activity, request| answer::<Tokio, _>(shared, activity, client, request));
+    let answering = size(|shared: &'static std::sync::Arc<SharedHttp<Agent<Tokio>>>, activity, request| {
+        answer::<Tokio, _>(shared, activity, client, request)
+    });
     assert!(answering < 6_144, "{answering} bytes for each connection");
 }
 

@@ -9,6 +9,9 @@ use hyper::body::{Body, Incoming};
 use hyper::header::EXPECT;
 use std::time::Duration;
 
+/// The body of a request from a client, or of one that the web UI makes within the process.
+pub(super) type ApiBody = http_body_util::Either<Incoming, http_body_util::Full<bytes::Bytes>>;
+
 /// How much of an oversized body is drained, so that the client receives the error instead of a connection reset.
 const DISCARD: u64 = 4 * 1_024 * 1_024;
 
@@ -16,7 +19,7 @@ const DISCARD: u64 = 4 * 1_024 * 1_024;
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reads a body within `limit` into its own allocation, so that a stored value does not pin the connection's buffer.
-pub(super) async fn collect<R: Runtime>(mut body: Incoming, headers: &HeaderMap, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn collect<R: Runtime>(mut body: ApiBody, headers: &HeaderMap, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
     let announced = body.size_hint().exact();
     if let Some(length) = announced.filter(|length| *length > limit.bytes) {
         // A client that sent `Expect` has not sent the body yet.
@@ -40,7 +43,7 @@ pub(super) async fn collect<R: Runtime>(mut body: Incoming, headers: &HeaderMap,
 }
 
 /// Drains up to `max` bytes until the timeout. Returns how many it read.
-async fn discard<R: Runtime>(body: &mut Incoming, max: u64) -> u64 {
+async fn discard<R: Runtime>(body: &mut ApiBody, max: u64) -> u64 {
     let mut count = 0;
     let _over = timeout::<R, _>(DISCARD_TIMEOUT, async {
         while count < max {

@@ -13,11 +13,7 @@ use std::net::IpAddr;
 /// Rejects a cross-origin request that changes state (CSRF).
 pub(super) fn check_origin(headers: &HeaderMap, is_tls: bool, settings: &LiveHttpSettings) -> Result<(), ApiError> {
     let origin = header(headers, "origin");
-    let is_foreign = match header(headers, "sec-fetch-site") {
-        Some(site) => !matches!(site, "same-origin" | "none"),
-        // Browsers send that header only to HTTPS and to localhost.
-        None => origin.is_some_and(|origin| !is_own_origin(origin, headers, is_tls)),
-    };
+    let is_foreign = is_same_origin(headers, is_tls) == Some(false);
     let mut allowed = settings.response_headers.iter().filter(|(name, _)| name == ACCESS_CONTROL_ALLOW_ORIGIN).map(|(_, value)| value);
     if !is_foreign || allowed.any(|allowed| allowed == "*" || origin.is_some_and(|origin| allowed == origin)) {
         return Ok(());
@@ -30,6 +26,15 @@ pub(super) fn check_origin(headers: &HeaderMap, is_tls: bool, settings: &LiveHtt
              http_config.response_headers. A reverse proxy has to pass on Host, or set X-Forwarded-Host"
         ),
     ))
+}
+
+/// Whether a request comes from one of this agent's own pages. `None` if it does not say, unlike any browser's write.
+pub(super) fn is_same_origin(headers: &HeaderMap, is_tls: bool) -> Option<bool> {
+    match header(headers, "sec-fetch-site") {
+        Some(site) => Some(matches!(site, "same-origin" | "none")),
+        // Browsers send that header only to HTTPS and to localhost.
+        None => header(headers, "origin").map(|origin| is_own_origin(origin, headers, is_tls)),
+    }
 }
 
 /// Rejects a browser that uses an unlisted host name (DNS rebinding). IP addresses and `localhost` cannot be rebound.
@@ -54,7 +59,7 @@ fn is_program(headers: &HeaderMap) -> bool {
 }
 
 /// A value that is not text still counts as present.
-fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or("?"))
 }
 

@@ -19,9 +19,11 @@ mod settings;
 mod stream;
 mod telemetry;
 mod turn_away;
+mod web;
 
 pub use crate::agent::support::start_error::HeaderRefused;
 pub use crate::agent::wire::{CacheStatus, PoolKind, QueryAnswer, QueryBackend, RequestError};
+pub use crate::ui::UiSite;
 pub use authorize::route_permissions;
 pub use backend::{AnswerSource, Backend, LeaveTrace};
 pub use settings::{HttpSettings, LiveHttpSettings};
@@ -83,6 +85,7 @@ pub(crate) struct SharedHttp<B> {
     /// See [`WatchedStream`].
     long_writes: Arc<tokio::sync::Semaphore>,
     wire: http1::Builder,
+    web: Option<Arc<web::WebUi>>,
 }
 
 impl<R: Runtime, B: Backend> Clone for Http<R, B> {
@@ -113,6 +116,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             documents: Arc::new(documents::Documents::new::<R>()),
             long_writes: Arc::new(tokio::sync::Semaphore::new(2 * R::cores())),
             wire,
+            web: settings.ui.clone().map(web::WebUi::new::<R>),
             settings,
         };
         Http { shared: Arc::new(shared), runtime: PhantomData }
@@ -239,7 +243,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     }
 
     async fn answer_requests(self, stream: ClientStream<R>, client: SocketAddr, admitted: AdmittedConnection) {
-        let (shared, activity) = (&*self.shared, &admitted.activity);
+        let (shared, activity) = (&self.shared, &admitted.activity);
         let place = ParkingSlot::new();
         let mut stream = WatchedStream::<R>::new(stream, admitted.activity.clone(), shared.long_writes.clone());
         loop {
@@ -279,7 +283,7 @@ fn plaintext<R: Runtime>(stream: R::TcpStream) -> ClientStream<R> {
 /// Answers a request, or returns the response of a parked one.
 async fn answer_at<'a, R: Runtime, B: Backend>(
     place: &ParkingSlot<'a>,
-    shared: &'a SharedHttp<B>,
+    shared: &'a Arc<SharedHttp<B>>,
     activity: &'a Arc<ConnectionActivity>,
     client: IpAddr,
     request: Request<Incoming>,

@@ -2,12 +2,13 @@
 
 use super::answer::AnswerBody;
 use super::authorize::{authorize, header_token, token};
+use super::body::ApiBody;
 use super::endpoints::{self, RequestContext};
 use super::parking::may_wait;
 use super::reply::{self, HttpReply};
 use super::routes::{Catalog, Endpoint, HealthRoute, ROUTES, Route, RoutePattern, Verb, find};
 use super::{Backend, RequestError};
-use super::{SharedHttp, browser, finish};
+use super::{SharedHttp, browser, finish, web};
 use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::api::json::Layout;
 use crate::api::params::Params;
@@ -24,7 +25,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(crate) async fn answer<R: Runtime, B: Backend>(
-    shared: &SharedHttp<B>,
+    shared: &Arc<SharedHttp<B>>,
     activity: &Arc<ConnectionActivity>,
     client: IpAddr,
     request: Request<Incoming>,
@@ -36,7 +37,11 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
     let waits = may_wait(&request);
     let (head, body) = request.into_parts();
     let head = if waits { of_its_own(head) } else { head };
+    let body = ApiBody::Left(body);
     let mut reply = match way(shared, &head.method, &head.uri) {
+        _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
+            Box::pin(web::answer::<R, B>(ui, shared, activity, client, &head, body)).await
+        }
         PathTarget::To { route, path } => {
             let reply = serve::<R, B>(shared, activity, client, route, &path, &head, body).await;
             if let Some(verb) = Verb::parse(&head.method).filter(|verb| ROUTES[route].need(*verb).is_some()) {
@@ -129,14 +134,14 @@ fn moved(method: &Method, path: &[u8], query: Option<&str>) -> HttpReply {
     reply
 }
 
-async fn serve<R: Runtime, B: Backend>(
+pub(super) async fn serve<R: Runtime, B: Backend>(
     shared: &SharedHttp<B>,
     activity: &Arc<ConnectionActivity>,
     client: IpAddr,
     at: usize,
     path: &[u8],
     head: &Parts,
-    body: Incoming,
+    body: ApiBody,
 ) -> HttpReply {
     let route = &ROUTES[at];
     if head.method == Method::OPTIONS {

@@ -3,6 +3,7 @@
 use crate::agent::support::start_error::HeaderRefused;
 use crate::api::json::Layout;
 use crate::config::{Config, MetricFilter, TelemetryTuning};
+use crate::ui::UiSite;
 use arc_swap::ArcSwap;
 use hyper::header::{HeaderName, HeaderValue};
 use std::net::IpAddr;
@@ -36,6 +37,8 @@ pub struct HttpSettings {
     pub coordinates: bool,
     /// Whether paths may contain unprintable characters.
     pub allow_unprintable: bool,
+    /// The web UI; `None` if it is off.
+    pub ui: Option<UiSite>,
 }
 
 /// The HTTP settings that a reload can change.
@@ -91,6 +94,7 @@ impl HttpSettings {
             writers: config.http.allow_write_http_from.clone(),
             discovery_max_stale: Some(config.discovery_max_stale).filter(|age| !age.is_zero()),
             coordinates: !config.disable_coordinates,
+            ui: UiSite::of(config),
             allow_unprintable: config.http.allow_unprintable,
         })
     }

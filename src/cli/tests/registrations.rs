@@ -97,10 +97,10 @@ fn lint_tells_which_checks_prove_little() {
 
 #[test]
 fn validate_ends_with_the_differences_from_consul_whether_or_not_the_files_load() {
-    let (fake, mesh) = (Fake::default(), "connect { enabled = true } ui = true");
+    let (fake, mesh) = (Fake::default(), "connect { enabled = true } ui_dir = \"a\"");
     let file = File::new("template.hcl", mesh);
     let text = String::from_utf8(fake.run(&["validate", file.path()]).out).unwrap();
-    assert!(text.starts_with("Configuration is valid!\n\nDifferences from Consul, worst first:\n\n1. [lost] ui\n"), "{text}");
+    assert!(text.starts_with("Configuration is valid!\n\nDifferences from Consul, worst first:\n\n1. [lost] ui_dir\n"), "{text}");
     assert!(text.contains("2. [harmless] connect\n   You lose nothing"), "{text}");
     assert!(fake.run(&["validate", "-quiet", file.path()]).out.is_empty());
     let file = File::new("sidecar.hcl", &format!("{mesh} service {{ name = \"web\" connect {{ sidecar_service {{}} }} }}"));

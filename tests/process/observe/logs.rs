@@ -35,12 +35,12 @@ fn syslog_hears_the_lines_with_facility_and_severity() {
     let site = Site::new("syslog");
     let path = std::env::temp_dir().join(format!("muster-syslog-daemon-{}", std::process::id()));
     let daemon = UnixDatagram::bind(&path).expect("a socket");
-    let hcl = format!(r#"enable_syslog = true syslog_facility = "daemon" syslog_socket = {path:?} log_level = "warn" ui = true"#);
+    let hcl = format!(r#"enable_syslog = true syslog_facility = "daemon" syslog_socket = {path:?} log_level = "warn" ui_dir = "a""#);
     let _agent = serving(&site, &hcl);
     daemon.set_read_timeout(Some(LONG)).expect("a timeout");
     let mut datagram = [0; 1_024];
     let received = daemon.recv(&mut datagram).map(|length| text(&datagram[..length])).expect("a line");
-    assert!(received.starts_with("<28>muster[") && received.ends_with("has no effect in this release key=\"ui\"\n"), "{received}");
+    assert!(received.starts_with("<28>muster[") && received.ends_with("has no effect in this release key=\"ui_dir\"\n"), "{received}");
     fs::remove_file(path).expect("removed");
 }
 

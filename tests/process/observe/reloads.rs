@@ -13,7 +13,7 @@ const CHANGED: &str = r#"
     http_config { response_headers { X-Team = "blue" } }
     telemetry { prometheus_retention_time = "1m" prefix_filter = ["-consul.serf"] }
     raft_snapshot_interval = "50ms" raft_snapshot_threshold = 1
-    enable_debug = true retry_max = 3 ui = true"#;
+    enable_debug = true retry_max = 3 ui_dir = "a""#;
 
 #[test]
 fn what_changed_takes_effect_and_is_told_once_but_what_waits_each_time() {
@@ -21,7 +21,7 @@ fn what_changed_takes_effect_and_is_told_once_but_what_waits_each_time() {
     let agent = serving(&site, &format!(r#"node_meta {{ rack = "r1" }} raft_snapshot_interval = "24h" {PROMETHEUS}"#));
     let changed =
         "enable_debug, http_config.response_headers, node_meta, raft_snapshot_interval, raft_snapshot_threshold, telemetry.prefix_filter";
-    let want = format!("Configuration reload triggered\nChanged: {changed}\nWaits for a restart: retry_max\nHas no effect: ui\n");
+    let want = format!("Configuration reload triggered\nChanged: {changed}\nWaits for a restart: retry_max\nHas no effect: ui_dir\n");
     assert_eq!(agent.reload_with(&site, CHANGED), want);
     assert!(agent.said().contains(&format!("changed={changed:?}")), "{}", agent.said());
 

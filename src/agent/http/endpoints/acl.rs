@@ -3,6 +3,7 @@
 use super::rows::{unexpected_response, write};
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::acl::{Denial, Permission, PolicyTemplate};
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::{AclRoute, Verb};
 use crate::agent::http::{Backend, QueryAnswer};
@@ -17,7 +18,6 @@ use crate::runtime::{Runtime, RuntimeRng};
 use crate::state::acl::{AclCommand, AclLink, AclPolicy, AclRow, AclWrite, AuthCommand, AuthRow, TokenIds};
 use crate::state::{Command, Reply};
 use hyper::StatusCode;
-use hyper::body::Incoming;
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const TOKEN_FILTERS: [&str; 3] = ["policy", "role", "servicename"];
 pub(super) async fn answer<R: Runtime, B: Backend>(
     route: AclRoute,
     call: &RequestContext<'_, B>,
-    body: Incoming,
+    body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     if !call.backend.acl().enabled {
         return Err(ApiError::new(401, DISABLED));

@@ -3,6 +3,7 @@
 use super::{MAX_JSON_BODY, RECHECK, RequestContext, partly};
 use crate::acl::Resource;
 use crate::agent::http::answer::Stream;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::agent::http::{Backend, LeaveTrace, PoolKind};
@@ -15,7 +16,6 @@ use crate::logic::query::is_long;
 use crate::runtime::{Runtime, sleep};
 use futures_util::StreamExt;
 use hyper::StatusCode;
-use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 
 pub(super) async fn itself<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
@@ -65,7 +65,7 @@ pub(super) fn monitor<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> R
     Ok(reply::stream(Stream::new(futures_util::stream::poll_fn(move |cx| lines.poll_next(cx)).take_until(revoked), call.activity, R::now)))
 }
 
-pub(super) async fn log_level<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn log_level<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Put {
         call.backend.set_log_level(wanted_level(&call.body::<R>(body, MAX_JSON_BODY).await?)?);
     }
@@ -82,7 +82,7 @@ pub(super) async fn leave<B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     Ok(reply::empty(StatusCode::OK))
 }
 
-pub(super) async fn reload<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn reload<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     let is_asked = ReloadReport::is_asked_by(&call.body::<R>(body, MAX_JSON_BODY).await?);
     let report = ReloadReport::from(call.backend.reload().await?);
     let mut reply = if is_asked { reply::json(call.layout, &report) } else { reply::empty(StatusCode::OK) };

@@ -1,6 +1,7 @@
 //! `/v1/catalog/`.
 
 use super::RequestContext;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Catalog;
 use crate::agent::http::{Backend, CacheStatus};
@@ -10,7 +11,6 @@ use crate::api::registration::{self, CatalogWrite};
 use crate::logic::query::{Query, RowFilter, RowShape, Rows};
 use crate::runtime::Runtime;
 use crate::state::Command;
-use hyper::body::Incoming;
 use std::time::Duration;
 
 /// The estimated JSON size of a row, in bytes.
@@ -21,7 +21,7 @@ const INSTANCE: usize = 640;
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: Catalog,
     call: &RequestContext<'_, B>,
-    body: Incoming,
+    body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
         Catalog::Register => Box::pin(register::<R, B>(call, body)).await,
@@ -37,13 +37,13 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     }
 }
 
-async fn register<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+async fn register<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, registration::MAX_BODY).await?;
     change(call, registration::parse_registration(&body)?).await
 }
 
-async fn deregister<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+async fn deregister<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, registration::MAX_BODY).await?;
     change(call, registration::parse_deregistration(&body)?).await

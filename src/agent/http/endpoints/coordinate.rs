@@ -4,6 +4,7 @@ use super::RequestContext;
 use super::rows::unexpected_response;
 use crate::acl::Resource;
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::CoordinateRoute;
 use crate::api::ApiError;
@@ -11,13 +12,12 @@ use crate::api::coordinate::{self, LocatedShape};
 use crate::logic::query::{Query, Rows};
 use crate::runtime::Runtime;
 use hyper::StatusCode;
-use hyper::body::Incoming;
 
 /// Answers a request below `/v1/coordinate/`.
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: CoordinateRoute,
     call: &RequestContext<'_, B>,
-    body: Incoming,
+    body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     if !call.settings.coordinates {
         return Err(ApiError::new(401, coordinate::DISABLED));

@@ -3,6 +3,7 @@
 use super::{RequestContext, partly, time_to_recheck};
 use crate::acl::Resource;
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::support::connections::ConnectionSignal;
 use crate::api::ApiError;
@@ -12,7 +13,6 @@ use crate::gossip::Scope;
 use crate::logic::events::{Concern, EventRing, event_id};
 use crate::logic::query::patience;
 use crate::runtime::{Runtime, sleep};
-use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 use std::pin::pin;
 
@@ -27,7 +27,7 @@ fn check(scope: &Scope) -> Result<(), ApiError> {
 }
 
 /// `PUT /v1/event/fire/:name`.
-pub(super) async fn fire<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn fire<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&R::random().to_le_bytes());
     bytes[8..].copy_from_slice(&R::random().to_le_bytes());
@@ -72,7 +72,7 @@ fn listed<B: Backend>(call: &RequestContext<'_, B>, ring: &EventRing, name: Opti
 }
 
 /// `PUT /v1/event/query/:name`, a Muster extension: queries every agent, and returns when enough have responded.
-pub(super) async fn query<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn query<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     let name = call.needed("Missing name")?;
     let body = call.body::<R>(body, event::MAX_BODY).await?;
     check(&event::scope(call.params)?)?;

@@ -2,6 +2,7 @@
 
 use super::{MAX_JSON_BODY, RequestContext, absent};
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::{IdentityRoute, Verb};
 use crate::api::ApiError;
@@ -9,12 +10,11 @@ use crate::api::identity::{IdentityOperation, IdentityOutcome, roots_json, roots
 use crate::logic::query::{Query, Rows};
 use crate::model::NodeName;
 use crate::runtime::Runtime;
-use hyper::body::Incoming;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     route: IdentityRoute,
     call: &RequestContext<'_, B>,
-    body: Incoming,
+    body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let operation = match (route, call.verb) {
         (IdentityRoute::Roots, _) => return roots(call).await,

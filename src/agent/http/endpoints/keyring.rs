@@ -2,6 +2,7 @@
 
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
@@ -9,13 +10,12 @@ use crate::api::keyring::{self, ChangeOfKey, KeyringRequest, RingShape};
 use crate::gossip::KeyringChange;
 use crate::runtime::Runtime;
 use hyper::StatusCode;
-use hyper::body::Incoming;
 
 /// Lists or changes the gossip keys of all agents.
 pub(super) async fn keyring<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     verb: Verb,
-    body: Incoming,
+    body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let change: Option<ChangeOfKey> = match verb {
         Verb::Get => None,

@@ -1,6 +1,7 @@
 //! `/v1/kv/`.
 
 use super::{RequestContext, history};
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::agent::http::{Backend, QueryAnswer};
@@ -19,11 +20,10 @@ use crate::state::timers::Timer;
 use crate::state::{Command, KvCommand, Reply as Outcome};
 use bytes::Bytes;
 use hyper::StatusCode;
-use hyper::body::Incoming;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use std::sync::Arc;
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => lookup::<R, B>(call).await,
         Verb::Put => Box::pin(put::<R, B>(call, body)).await,
@@ -95,7 +95,7 @@ pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, a
     reply.await
 }
 
-async fn put<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+async fn put<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let put = kv::put(call.segment, call.params)?;
     let value = call.body::<R>(body, BodyLimit::of_value(call.settings.kv_max_value_size)).await?;

@@ -2,13 +2,13 @@
 
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
 use crate::runtime::Runtime;
-use hyper::body::Incoming;
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Get {
         return Ok(reply::json(call.layout, &call.backend.member_tags().await));
     }

@@ -3,6 +3,7 @@
 use super::RequestContext;
 use super::identity::is_on;
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
@@ -11,12 +12,11 @@ use crate::api::migration::MigrationOperation;
 use crate::model::{NodeName, quote};
 use crate::runtime::Runtime;
 use crate::state::Reply;
-use hyper::body::Incoming;
 
 /// A system's bundle of root CAs fits.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     let (body, step) = (call.body::<R>(body, MAX_BODY).await?, call.name());
     let operation = match (&*step, step.strip_prefix("host/")) {
         _ if call.verb == Verb::Get => MigrationOperation::Status,

@@ -42,6 +42,7 @@ use super::telemetry::Telemetry;
 use super::{Backend, QueryAnswer, RequestError};
 use super::{Connections, body};
 use crate::acl::Rights;
+use crate::agent::http::body::ApiBody;
 use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::api::ApiError;
 use crate::api::json::Layout;
@@ -51,7 +52,6 @@ use crate::api::read::{CacheControl, check_namespace, check_partition};
 use crate::logic::query::{Query, ReadOptions};
 use crate::model::{CheckStatus, Datacenter, Requester};
 use crate::runtime::{Runtime, sleep};
-use hyper::body::Incoming;
 use hyper::header::CACHE_CONTROL;
 use hyper::{HeaderMap, StatusCode};
 use std::borrow::Cow;
@@ -95,7 +95,7 @@ pub(super) struct RequestContext<'a, B> {
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: Endpoint,
     call: &RequestContext<'_, B>,
-    body: Incoming,
+    body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
         // The hottest endpoint is not boxed.
@@ -110,7 +110,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 async fn answer_other<R: Runtime, B: Backend>(
     endpoint: Endpoint,
     call: &RequestContext<'_, B>,
-    body: Incoming,
+    body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
         Endpoint::Kv => kv::answer::<R, B>(call, body).await,
@@ -248,7 +248,7 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     /// Reads the request body within `limit`. The response's latency is measured from its end.
-    async fn body<R: Runtime>(&self, incoming: Incoming, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
+    async fn body<R: Runtime>(&self, incoming: ApiBody, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
         let collected = body::collect::<R>(incoming, self.headers, limit).await;
         self.activity.enter(ConnectionPhase::Answering, R::now());
         collected

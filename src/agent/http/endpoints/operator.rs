@@ -3,6 +3,7 @@
 use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::{AnswerSource, Backend};
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::json::to_vec;
 use crate::api::operator::{AutopilotShape, PeerSelector, RaftConfigurationShape, TransferLeader, parse_autopilot};
@@ -12,7 +13,6 @@ use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
 use crate::runtime::Runtime;
 use crate::state::{Command, Condition};
 use hyper::StatusCode;
-use hyper::body::Incoming;
 
 pub(super) async fn raft_configuration<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let source = if call.params.has("stale") { AnswerSource::Any } else { AnswerSource::Leader };
@@ -42,7 +42,7 @@ pub(super) async fn autopilot_configuration<B: Backend>(call: &RequestContext<'_
     }
 }
 
-pub(super) async fn set_autopilot<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn set_autopilot<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     let condition = match call.params.given("cas").map(number::parse_u64) {
         None => Condition::Always,
         Some(Ok(index)) => Condition::At(index),

@@ -3,6 +3,7 @@
 use super::RequestContext;
 use crate::acl::{Resource, Rights};
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
@@ -10,9 +11,8 @@ use crate::api::limit::BodyLimit;
 use crate::api::proxy::ProxyStatus;
 use crate::runtime::Runtime;
 use hyper::StatusCode;
-use hyper::body::Incoming;
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Get {
         return Ok(reply::json(call.layout, &visible(call.backend, &call.rights().await?)));
     }

@@ -3,6 +3,7 @@
 use super::migration::created_id;
 use super::rows::{RowContext, unexpected_response};
 use super::{MAX_JSON_BODY, RequestContext};
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::agent::http::{Backend, QueryAnswer};
@@ -17,7 +18,6 @@ use crate::runtime::Runtime;
 use crate::state::queries::PreparedQuery;
 use crate::state::{Command, QueryCommand};
 use hyper::StatusCode;
-use hyper::body::Incoming;
 use hyper::header::{ALLOW, HeaderValue};
 use serde::Serialize;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ struct CreatedQuery {
 }
 
 /// `/v1/query`.
-pub(super) async fn all<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn all<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => list(call, None).await,
         Verb::Post | Verb::Put | Verb::Delete => create::<R, B>(call, body).await,
@@ -42,7 +42,7 @@ pub(super) async fn all<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, bo
 }
 
 /// `/v1/query/`.
-pub(super) async fn one<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn one<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     let name = call.name();
     match (QueryPath::of(&name), call.verb) {
         (QueryPath::Itself(id), Verb::Get) => list(call, Some(query::id(id)?)).await,
@@ -76,7 +76,7 @@ async fn list<B: Backend>(call: &RequestContext<'_, B>, id: Option<String>) -> R
     Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
 }
 
-async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let sent = query::parse(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
     if !sent.id.is_empty() {
@@ -92,7 +92,7 @@ async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Inco
     Ok(reply::json(call.layout, &CreatedQuery { id }))
 }
 
-async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, id: &str, body: Incoming) -> Result<HttpReply, ApiError> {
+async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, id: &str, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let sent = query::parse(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
     let id = query::id(id)?;

@@ -3,6 +3,7 @@
 use super::RequestContext;
 use crate::agent::http::authorize::token;
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::definition::{check_from_json, service_from_json};
@@ -13,12 +14,11 @@ use crate::logic::local::{LocalChange, LocalError, Maintenance, OtherChecks};
 use crate::model::{CheckStatus, Secret, quote};
 use crate::runtime::Runtime;
 use hyper::StatusCode;
-use hyper::body::Incoming;
 
 /// Consul has no limit here.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
-pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, MAX_BODY).await?;
     let mut definition = service_from_json(&body)?;
@@ -33,7 +33,7 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestConte
     change(call, LocalChange::RegisterService { definition: Box::new(definition), others }).await
 }
 
-pub(super) async fn register_check<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn register_check<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let mut definition = check_from_json(&call.body::<R>(body, MAX_BODY).await?)?;
     definition.token = own_token(call);
@@ -94,7 +94,7 @@ pub(super) async fn told<B: Backend>(call: &RequestContext<'_, B>, status: Check
 }
 
 /// `/v1/agent/check/update/:id`.
-pub(super) async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     let HeartbeatBody { status, output } = parse_heartbeat(&call.body::<R>(body, MAX_BODY).await?)?;
     change(call, LocalChange::Heartbeat { id: call.name().into_owned(), status, output }).await
 }

@@ -4,6 +4,7 @@ use super::migration::created_id;
 use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::SessionRoute as Route;
 use crate::api::ApiError;
@@ -15,13 +16,12 @@ use crate::model::SessionId;
 use crate::runtime::Runtime;
 use crate::state::timers::Timer;
 use crate::state::{Command, SessionCommand};
-use hyper::body::Incoming;
 
 /// Answers a request below `/v1/session/`.
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: Route,
     call: &RequestContext<'_, B>,
-    body: Incoming,
+    body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
         Route::Create => create::<R, B>(call, body).await,
@@ -37,7 +37,7 @@ fn id<B: Backend>(call: &RequestContext<'_, B>) -> Result<SessionId, ApiError> {
     session::parse_id(&call.needed("Missing session")?)
 }
 
-async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, MAX_JSON_BODY).await?;
     let spec = session::parse_create(&body, call.backend.node_name())?;

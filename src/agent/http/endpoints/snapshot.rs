@@ -2,6 +2,7 @@
 
 use super::RequestContext;
 use crate::agent::http::answer::Stream;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::agent::http::{Backend, CacheStatus, QueryAnswer, QueryBackend};
@@ -13,10 +14,9 @@ use crate::state::IndexMarks;
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
-use hyper::body::Incoming;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => save::<R, B>(call).await,
         Verb::Put | Verb::Post | Verb::Delete => restore::<R, B>(call, body).await,
@@ -45,7 +45,7 @@ async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     Ok(reply::mark(reply, &answered))
 }
 
-async fn restore<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+async fn restore<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     let activity = call.activity.clone();
     let parts = body.into_data_stream().map(move |part| {
         // The upload may take any time in total, but must not stall.

@@ -3,6 +3,7 @@
 use super::RequestContext;
 use super::rows::{RowContext, unexpected_response, write};
 use crate::agent::http::backend::Backend;
+use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::limit::BodyLimit;
@@ -11,13 +12,12 @@ use crate::logic::query::{Query, ReadOptions, Rows};
 use crate::runtime::Runtime;
 use crate::state::{Command, Reply as Outcome, TxnRead, TxnReply};
 use hyper::StatusCode;
-use hyper::body::Incoming;
 
 /// The estimated JSON size of a row without its value, in bytes.
 const ROW: usize = 256;
 
 /// Executes a transaction atomically. A read-only one is answered from a single view.
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let limit = BodyLimit::of_txn(call.settings.txn_max_req_len, call.settings.kv_max_value_size);
     let body = call.body::<R>(body, limit).await?;

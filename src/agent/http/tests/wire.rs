@@ -36,6 +36,7 @@ pub(super) fn settings() -> HttpSettings {
         txn_max_req_len: 524_288,
         live: live(|_| {}),
         max_header_bytes: 1 << 20,
+        ui: None,
         blocked: vec![],
         writers: vec![],
         discovery_max_stale: None,

@@ -1,0 +1,158 @@
+// Keeps a page live, searches as you type, and shows local times. Everything else works without it.
+"use strict";
+
+const byId = (id) => document.getElementById(id);
+const streamUrl = document.currentScript.src.replace("@page.js", "@stream.js");
+const isShared = "SharedWorker" in window;
+const worker = isShared ? new SharedWorker(streamUrl).port : new Worker(streamUrl);
+// A page that shows the result of a form cannot be rendered again.
+const isFinal = document.querySelector("[data-final]") !== null;
+let watched = document.body.dataset.watch;
+let searches = 0;
+let typing;
+
+function localTime(date) {
+  const time = date.toLocaleTimeString([], { hourCycle: "h23" });
+  return date.toDateString() === new Date().toDateString() ? time : `${date.toLocaleDateString([], { dateStyle: "medium" })} ${time}`;
+}
+
+function localise(root) {
+  for (const time of root.querySelectorAll("time")) {
+    time.title = time.textContent;
+    time.textContent = localTime(new Date(time.dateTime));
+  }
+}
+
+// What makes a node the same one in the next version of the page. A row is known by its first link.
+function identity(node) {
+  if (!(node instanceof Element)) return node.nodeName;
+  const link = node.matches("tr, li") ? node.querySelector("[id], a") : node;
+  return `${node.nodeName} ${link?.getAttribute("id") ?? link?.getAttribute("href") ?? ""}`;
+}
+
+// Changes `shown` into `next`. Nodes that stay keep their focus, selection and scroll position.
+function patch(shown, next) {
+  if (shown.isEqualNode(next)) return;
+  if (!(shown instanceof Element)) {
+    shown.nodeValue = next.nodeValue;
+    return;
+  }
+  if (shown.hasAttribute("data-keep")) return;
+  for (const name of shown.getAttributeNames()) if (name !== "open" && !next.hasAttribute(name)) shown.removeAttribute(name);
+  for (const { name, value } of next.attributes) if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
+  const unused = new Map();
+  for (const child of shown.childNodes) {
+    const key = identity(child);
+    if (!unused.has(key)) unused.set(key, []);
+    unused.get(key).push(child);
+  }
+  const pairs = [...next.childNodes].map((child) => [unused.get(identity(child))?.shift(), child]);
+  for (const child of [...unused.values()].flat()) child.remove();
+  let place = shown.firstChild;
+  for (const [kept, child] of pairs) {
+    if (kept) patch(kept, child);
+    if (kept === place) place = place.nextSibling;
+    else shown.insertBefore(kept ?? child, place);
+  }
+}
+
+function indicate(tone, word) {
+  Object.assign(byId("live"), { className: `status ${tone}`, textContent: word });
+}
+
+// Greys out the page, and says why. For the same cause, the first message stays.
+function freeze(cause, text) {
+  byId("page").classList.add("stale");
+  const lost = byId("lost");
+  if (lost.dataset.cause === cause) return;
+  lost.dataset.cause = cause;
+  Object.assign(lost, { className: `notice ${cause === "404" ? "warning" : "critical"}`, textContent: text });
+}
+
+function show(html) {
+  const next = new DOMParser().parseFromString(html, "text/html");
+  localise(next);
+  const { status } = next.body.dataset;
+  // What the token may no longer read disappears, unless that would lose what was typed.
+  if (document.body.dataset.status === "200" && status !== "200" && (status !== "403" || byId("editor"))) {
+    patch(byId("notices"), next.getElementById("notices"));
+    const [now, reason] = [localTime(new Date()), next.getElementById("reason")?.textContent];
+    const cause = status === "404" ? `This was found gone at ${now}.` : `Not updated since ${now}: ${reason.replace(/\.?$/, ".")}`;
+    return freeze(status, `${cause} What you see is its last known state.`);
+  }
+  const [focused, { scrollX, scrollY }] = [document.activeElement, window];
+  byId("lost").replaceWith(next.getElementById("lost").cloneNode());
+  document.title = next.title;
+  patch(document.body, next.body);
+  if (focused !== document.activeElement) {
+    // Its row has moved.
+    focused.focus({ preventScroll: true });
+    scrollTo(scrollX, scrollY);
+  }
+}
+
+function watch() {
+  if (!isFinal) worker.postMessage(isShared || !document.hidden ? watched : null);
+}
+
+async function search(form) {
+  const number = ++searches;
+  const url = new URL(location.pathname, location);
+  url.search = new URLSearchParams([...new FormData(form)].filter(([, value]) => value));
+  // If the agent cannot be reached, the stream says so, and brings the result later.
+  const html = await fetch(url).then((response) => response.headers.get("content-type")?.includes("html") && response.text()).catch(() => null);
+  if (number !== searches) return;
+  history.replaceState(null, "", url);
+  watched = watched.split("?")[0] + url.search;
+  if (html) show(html);
+  watch();
+}
+
+async function copy(button) {
+  const code = button.previousElementSibling;
+  getSelection().selectAllChildren(code);
+  // The clipboard's API exists only with HTTPS and on localhost.
+  const isCopied = (await navigator.clipboard?.writeText(code.textContent).then(() => true, () => false)) || document.execCommand("copy");
+  button.textContent = isCopied ? "Copied" : "Selected";
+  setTimeout(() => (button.textContent = "Copy"), 1500);
+}
+
+worker.onmessage = ({ data: { page, html, lostSince, isPaused } }) => {
+  if (lostSince) {
+    indicate("critical", "offline");
+    freeze("lost", `The agent has not answered since ${localTime(new Date(lostSince))}. What you see is the last known state.`);
+  } else if (isPaused) {
+    indicate("maintenance", "paused");
+    freeze("paused", "Too many tabs are open. This one is paused until you return to it.");
+    addEventListener("focus", watch, { once: true });
+  } else if (page === watched) {
+    show(html);
+    if (document.querySelector(".stale, #notices .critical")) indicate("warning", "not current");
+    else indicate("passing", "live");
+  }
+};
+
+addEventListener("pageshow", watch);
+addEventListener("pagehide", () => worker.postMessage(null));
+document.addEventListener("visibilitychange", () => (isShared && document.hidden) || watch());
+addEventListener("input", ({ target }) => {
+  if (target.matches("select")) target.toggleAttribute("data-keep", true);
+  if (!target.closest("#search")) return;
+  clearTimeout(typing);
+  typing = setTimeout(search, 100, target.form);
+});
+addEventListener("click", ({ target }) => {
+  if (target.matches(".copy")) copy(target);
+  if (!target.closest(".switch")) document.querySelector(".switch").open = false;
+});
+addEventListener("keydown", (event) => {
+  if (event.key === "Escape") document.querySelector(".switch").open = false;
+  if (event.key === "/" && byId("search") && !event.target.matches("input, textarea, select")) {
+    event.preventDefault();
+    byId("search").elements.filter.focus();
+  }
+});
+
+localise(document);
+// A reload or a bookmark must not repeat "Saved".
+if (location.search.startsWith("?done=")) history.replaceState(null, "", location.pathname);

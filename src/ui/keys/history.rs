@@ -1,0 +1,142 @@
+//! The versions of a key, their differences, and rollback.
+
+use super::{cas_of, entry, lossy, put};
+use crate::acl::Resource;
+use crate::api::ApiError;
+use crate::logic::query::{Query, Rows};
+use crate::model::{Index, Key, Timestamp};
+use crate::state::kv::Entry;
+use crate::ui::visit::{Visit, unexpected};
+use crate::ui::widgets::{self, PAGE_ROWS, button, readable, section, size, table, time};
+use crate::ui::{Diversion, Screen, Shown, forms};
+use maud::{Markup, html};
+use similar::{Algorithm, ChangeTag};
+
+/// Myers' algorithm is quadratic at worst, so only this many lines from the first difference on are compared.
+const MAX_COMPARED_LINES: usize = 2_000;
+/// Unchanged lines around a change.
+const CONTEXT: usize = 3;
+
+pub(super) struct KeyVersion<'a> {
+    pub index: Index,
+    /// `None` if it was written before the history begins.
+    pub at: Option<Timestamp>,
+    /// `None` for a deletion.
+    pub entry: Option<&'a Entry>,
+}
+
+/// Newest first. A query for history cannot block, so it is repeated whenever the `current` entry changes.
+pub(super) fn versions<'a>(visit: &Visit<'a>, key: &Key, current: Option<&'a Entry>) -> Shown<Vec<KeyVersion<'a>>> {
+    let round = current.map_or(0, |entry| entry.modify_index);
+    let Rows::Changes { changes, .. } = visit.rows(Query::KvHistory { key: key.clone() }, round)? else { return unexpected() };
+    let oldest = changes.first().map_or(current, |change| change.before.as_deref());
+    let written =
+        changes.iter().rev().map(|change| KeyVersion { index: change.index, at: Some(change.at), entry: change.after.as_deref() });
+    Ok(written.chain(oldest.map(|entry| KeyVersion { index: entry.modify_index, at: None, entry: Some(entry) })).collect())
+}
+
+pub(super) fn bytes(entry: Option<&Entry>) -> &[u8] {
+    entry.map_or(&[], |entry| &entry.value)
+}
+
+/// The version that the parameter `name` asks for.
+fn chosen<'a>(visit: &Visit<'_>, versions: &'a [KeyVersion<'a>], name: &str) -> Shown<Option<&'a KeyVersion<'a>>> {
+    let find = |index: &str| {
+        let gone = || Diversion::Failed(ApiError::bad_request(format!("The servers remember no version {index} of this key.")));
+        versions.iter().find(|version| Ok(version.index) == index.parse()).ok_or_else(gone)
+    };
+    visit.params.value(name).map(find).transpose()
+}
+
+pub(super) fn page(visit: &Visit<'_>, key: &Key) -> Shown {
+    let versions = versions(visit, key, entry(visit, key, 0)?)?;
+    let (old, new) = (chosen(visit, &versions, "old")?.or(versions.get(1)), chosen(visit, &versions, "new")?.or(versions.first()));
+    let shown = versions.iter().enumerate().skip(widgets::offset(visit, "from")? as usize).take(PAGE_ROWS as usize);
+    let mut rows = shown.clone().map(|(at, version)| {
+        let before = versions.get(at + 1);
+        let change = match (before.and_then(|before| before.entry), version.entry) {
+            (_, None) => "deleted",
+            (None, Some(entry)) if entry.create_index == version.index => "created",
+            (Some(before), Some(entry)) if before.session() != entry.session() => entry.session().map_or("unlocked", |_| "locked"),
+            _ => "changed",
+        };
+        let actions = html! {
+            @if let Some(before) = before {
+                (button("", &format!("?do=history&old={}&new={}#difference", before.index, version.index), "Show change"))
+            }
+            @if at > 0 && version.entry.is_some() { " " (button("", &format!("?do=rollback&to={}", version.index), "Roll back")) }
+        };
+        let index = html! { b id={ "version-" (version.index) } { (version.index) } @if at == 0 { " " span.tag { "current" } } };
+        let size = html! { @if let Some(entry) = version.entry { (size(entry.value.len() as u64)) } };
+        vec![index, version.at.map_or_else(|| html! { "earlier" }, time), html! { (change) }, size, actions]
+    });
+    let comparison = html! { @if let (Some(old), Some(new)) = (old, new) {
+        form.actions action="#difference" {
+            input type="hidden" name="do" value="history";
+            @for (name, label, selected) in [("old", "From version", old.index), ("new", "to version", new.index)] {
+                label for=(name) { (label) }
+                select id=(name) name=(name) {
+                    @if shown.clone().all(|(_, version)| version.index != selected) { option selected { (selected) } }
+                    @for (_, version) in shown.clone() { option selected[version.index == selected] { (version.index) } }
+                }
+            }
+            button { "Compare" }
+        }
+        (difference(bytes(old.entry), bytes(new.entry)))
+    } };
+    let body = html! {
+        p.muted { "Servers keep the changes of about the last ten minutes in memory. A version is the index of its write." }
+        (table(visit, &["Version", "Time", "Change", "Size", "Actions"], versions.len() as u32, &mut rows))
+        (widgets::list_end(visit, versions.len() as u32, "remembered versions", &[]))
+        (section("Difference", comparison))
+    };
+    Ok(Screen::new(format!("History of {}", lossy(key)), body))
+}
+
+pub(super) fn rollback(visit: &Visit<'_>, key: &Key) -> Shown {
+    let current = entry(visit, key, 0)?;
+    let versions = versions(visit, key, current)?;
+    let Some(wanted) = chosen(visit, &versions, "to")?.and_then(|version| version.entry) else {
+        return Err(Diversion::Failed(ApiError::bad_request("The parameter to= must name a version that has a value.")));
+    };
+    let call = put(key, &wanted.value, visit.posted("cas").unwrap_or_default(), Some(wanted));
+    let mut form = forms::submit(visit, call, &visit.here(), "saved")?;
+    form.needs(Resource::Key.write(), key);
+    form.hidden("cas", &cas_of(current));
+    let consequences = html! {
+        p { "The value, flags and TTL of version " (wanted.modify_index) " are written as a new version." }
+        (difference(bytes(current), &wanted.value))
+    };
+    Ok(forms::confirmation(format!("Roll back {}?", lossy(key)), consequences, form, "primary", "Roll back"))
+}
+
+/// A unified diff by lines.
+pub(super) fn difference(old: &[u8], new: &[u8]) -> Markup {
+    if old == new {
+        return html! { p.muted { "The values are equal." } };
+    }
+    let (Ok(old), Ok(new)) = (str::from_utf8(old), str::from_utf8(new)) else {
+        return html! { p.muted { "The binary values differ: " (size(old.len() as u64)) " and " (size(new.len() as u64)) "." } };
+    };
+    let start = old.split('\n').zip(new.split('\n')).take_while(|(old, new)| old == new).count().saturating_sub(CONTEXT);
+    let [old, new] =
+        [old, new].map(|text| Vec::from_iter(text.split('\n').filter(|_| !text.is_empty()).skip(start).take(MAX_COMPARED_LINES)));
+    let mut lines = Vec::new();
+    for group in similar::group_diff_ops(similar::capture_diff_slices(Algorithm::Myers, &old, &new), CONTEXT) {
+        lines.extend(group.first().map(|first| html! { small { "Line " (start + first.new_range().start + 1) } }));
+        for change in group.iter().flat_map(|operation| operation.iter_changes(&old, &new)) {
+            let (line, end) = (change.value(), change.value().floor_char_boundary(4_000));
+            let line = readable(&line[..end]) + if end < line.len() { "…" } else { "" };
+            lines.push(match change.tag() {
+                ChangeTag::Equal => html! { span { (line) } },
+                ChangeTag::Delete => html! { del { (line) } },
+                ChangeTag::Insert => html! { ins { (line) } },
+            });
+        }
+    }
+    let (count, (shown, fitting)) = (lines.len(), widgets::within(widgets::PAGE_BYTES, &mut lines.into_iter()));
+    html! {
+        pre.diff { (shown) }
+        @if (fitting as usize) < count || old.len().max(new.len()) == MAX_COMPARED_LINES { p.muted { "There may be further differences." } }
+    }
+}
