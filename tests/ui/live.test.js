@@ -51,7 +51,7 @@ task("watch a check fail, and its instance vanish", async (me, t) => {
   await me.sees("No check hides it", "#page:not(.stale)");
 });
 
-task("keep ten tabs live, and leave nothing running after closing them", async (me) => {
+task("keep ten tabs live", async (me) => {
   const tabs = [];
   for (let at = 0; at < 10; at++) {
     await client.api(`kv/tab/${at}`, "old");
@@ -63,14 +63,21 @@ task("keep ten tabs live, and leave nothing running after closing them", async (
     await client.api(`kv/tab/${at}`, "new");
     await tab.sees("new", "#value");
   }
-  const leader = await cluster.leader();
-  const reads = async () => (await leader.api("explain/leader?quick")).Servers.find((server) => server.Role === "leader").Load.Reads;
-  const readsInTwoSeconds = async () => -(await reads()) + (await sleep(2000).then(reads));
-  assert.ok((await readsInTwoSeconds()) >= 4);
-  for (const tab of tabs) await tab.page.close();
-  await me.page.goto("about:blank");
-  await eventually("the leader is left alone", async () => (await readsInTwoSeconds()) === 0);
+});
+
+// Without ACLs, because agents read now and then to confirm tokens.
+task("leave nothing running after closing the page", async (me) => {
+  const agent = await cluster.add("dev", "-dev");
+  const load = async () => (await agent.api("explain/leader?quick")).Servers[0].Load;
+  const work = async () => {
+    const [before, after] = [await load(), await sleep(2000).then(load)];
+    return after.Reads - before.Reads + after.BlockingQueries;
+  };
+  await me.page.goto(agent.url);
+  await me.isLive();
+  assert.ok((await work()) >= 4);
   await me.open("");
+  await eventually("the agent is idle", async () => (await work()) === 0);
 });
 
 task("stay live in a browser without shared workers", async (me) => {
