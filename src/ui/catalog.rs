@@ -66,7 +66,7 @@ pub(super) fn service(visit: &Visit<'_>, name: &str) -> Shown {
     let (all, page) = (all?, page?);
     let why = explain::service(visit, name, all);
     if all.total == 0 {
-        let more = html! { (widgets::suggestion(visit, "services", all.nearest.as_deref())) (why) };
+        let more = html! { (widgets::suggestion(visit, "services", BrowseSubject::ServiceLike(name.to_owned()))) (why) };
         return Err(widgets::not_found(visit, "service", name, &[Resource::Node], more));
     }
     let lines =

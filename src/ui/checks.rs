@@ -68,7 +68,8 @@ pub(super) fn node(visit: &Visit<'_>, name: &str) -> Shown {
     let page = read(visit, name, None)?;
     let Some(row) = page.members.first() else {
         let resources: &[_] = if visit.is_local() { &[] } else { &[Resource::Node] };
-        return Err(widgets::not_found(visit, "node", name, resources, widgets::suggestion(visit, "nodes", page.nearest.as_deref())));
+        let more = widgets::suggestion(visit, "nodes", BrowseSubject::NodeLike(name.to_owned()));
+        return Err(widgets::not_found(visit, "node", name, resources, more));
     };
     if let Some(screen) = maintenance::page(visit, row) {
         return screen;

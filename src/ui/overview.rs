@@ -48,7 +48,7 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
             (tile(visit, "service", services)) (tile(visit, "node", nodes))
             @if let Some((responding, all)) = counts { .card {
                 a href=(visit.href("servers", &[])) { b { (all) } " server" @if all != 1 { "s" } }
-                @for (tone, count, word) in [("critical", all as usize - responding, "down"), ("passing", responding, "responding")] {
+                @for (tone, count, word) in [("critical", all as usize - responding, "missing"), ("passing", responding, "responding")] {
                     @if count > 0 { (mark(tone, &format!("{count} {word}"))) }
                 }
             } }

@@ -36,6 +36,7 @@ impl<'a> ServerList<'a> {
         let path = if visit.is_local() { "explain/leader" } else { "operator/autopilot/health" };
         let report = visit.api(UiCall::polled(path, POLL).with("quick", ""))?;
         let newest = items(&report["Servers"]).iter().filter_map(|server| server["LastIndex"].as_u64()).max();
+        let has_leader = items(&report["Servers"]).iter().any(|server| server["Role"] == "leader");
         let row = |server: &'a Value| {
             let role = server["Role"].as_str().unwrap_or(match () {
                 () if server["Leader"] == true => "leader",
@@ -51,7 +52,8 @@ impl<'a> ServerList<'a> {
                 // Autopilot reports the version of Consul that Muster stands in for.
                 version: if visit.is_local() { string(&server["Version"]) } else { "" },
                 is_voter: server["Voter"] == true,
-                responds: !matches!(role, "unreachable" | "unhealthy"),
+                // A server that is cut off from the leader is no help to the quorum, even if this agent reaches it.
+                responds: !(matches!(role, "unreachable" | "unhealthy") || role == "leaderless" && has_leader),
                 lag: server["Lag"].as_u64().or_else(|| Some(newest? - server["LastIndex"].as_u64()?)),
                 since: Timestamp::parse_rfc3339(string(&server["LeaderSince"])),
             }
@@ -122,7 +124,7 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
         };
         vec![
             link(&visit.href("nodes", &[row.name]), row.name),
-            html! { (mark(tone, row.role)) @if !row.is_voter && !row.responds { " " span.tag { "no vote" } } },
+            mark(tone, row.role),
             html! { code { (row.address) } },
             html! { @if let Some(lag) = row.lag { (widgets::number(lag)) @if lag == 1 { " entry" } @else { " entries" } } },
             text(row.version),
@@ -131,7 +133,9 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
     });
     let body = html! {
         p #summary { (servers.summary(visit)) "." }
-        @if servers.rows.iter().any(|row| row.is_voter) { (servers.quorum("").0) }
+        @if servers.rows.iter().any(|row| row.is_voter) && (visit.outage().is_none() || !servers.quorum("").1) {
+            (servers.quorum("").0)
+        }
         (table(visit, &["Server", "Role", "Address", "Lag", "Version", "Actions"], servers.rows.len() as u32, &mut rows))
         @if !servers.findings.is_empty() {
             (section("Explanation", html! { ul.feed.card { @for one in servers.findings { (explain::finding(one)) } } }))

@@ -145,7 +145,7 @@ impl UiSource {
             UiSource::Query(Query::KvGet { key } | Query::KvHistory { key }) => paths(&["kv/"], key),
             UiSource::Query(Query::Browse(browse)) => match (&browse.subject, browse.subject.key_prefix()) {
                 (_, Some(prefix)) => paths(&["kv/"], &prefix),
-                (BrowseSubject::Services, _) => paths(&["catalog/services", "health/state/any"], b""),
+                (BrowseSubject::Services | BrowseSubject::ServiceLike(_), _) => paths(&["catalog/services", "health/state/any"], b""),
                 (BrowseSubject::InstancesOf(service), _) => paths(&["health/service/"], service.as_bytes()),
                 (BrowseSubject::InstancesOn(node) | BrowseSubject::Checks(node, _), _) => {
                     paths(&["catalog/node/", "health/node/"], node.as_bytes())

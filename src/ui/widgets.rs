@@ -256,6 +256,7 @@ pub(super) fn not_found(visit: &Visit<'_>, noun: &str, name: &str, resources: &[
 }
 
 /// Offers the object of `section` with a similar name.
-pub(super) fn suggestion(visit: &Visit<'_>, section: &str, name: Option<&str>) -> Markup {
+pub(super) fn suggestion(visit: &Visit<'_>, section: &str, like: BrowseSubject) -> Markup {
+    let name = visit.browse(Browse::first(0, like)).ok().and_then(|page| page.nearest.as_deref());
     html! { @if let Some(name) = name { p { "Did you mean " (link(&visit.href(section, &[name]), name)) "?" } } }
 }

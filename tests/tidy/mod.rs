@@ -73,7 +73,8 @@ fn the_world_is_entered_through_the_runtime_only() {
 fn the_product_does_not_depend_on_the_simulator() {
     let manifest = source::text("Cargo.toml");
     let dependencies = manifest.split("\n[dependencies]").nth(1).and_then(|rest| rest.split("\n[").next()).expect("dependencies");
-    let named: Vec<&str> = dependencies.lines().filter(|l| l.starts_with("madsim") || l.starts_with("sim")).collect();
+    let named: Vec<&str> =
+        dependencies.lines().filter(|l| l.starts_with("madsim") || l.split([' ', '.', '-', '=']).next() == Some("sim")).collect();
     assert!(named.is_empty(), "{named:?}");
 }
 

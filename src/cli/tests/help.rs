@@ -51,7 +51,7 @@ fn flags_show_their_type_their_default_and_whether_they_have_an_effect() {
     assert!(commands().flat_map(|command| (command.flags)()).all(|flag| (flag.takes == FlagArity::Value) != flag.placeholder.is_empty()));
     let help = out(&Fake::default().line("agent -help"));
     assert!(help.contains("  -dns-port=<n>\n      DNS port; -1 disables it. Default: 8600.\n"), "{help}");
-    assert!(help.contains(&format!("\n      {NO_EFFECT}\n")), "{help}");
+    assert!(help.contains(&format!("  -ui-dir=<string>\n      {NO_EFFECT}\n")), "{help}");
     for flag in crate::config::Flag::all() {
         assert_eq!(help.split_whitespace().collect::<Vec<_>>().join(" ").contains(flag.about), flag.has_effect(), "-{}", flag.name);
     }

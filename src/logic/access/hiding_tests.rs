@@ -57,6 +57,7 @@ fn queries() -> Vec<Query> {
         all.extend([Query::KvGet { key: key() }, Query::KvList { prefix: key() }, Query::KvKeys { prefix: key(), separator: "b".into() }]);
     }
     let mut subjects = vec![BrowseSubject::Services, BrowseSubject::Nodes, BrowseSubject::CheckChanges, BrowseSubject::Locks(None)];
+    subjects.extend([BrowseSubject::ServiceLike("x".to_owned()), BrowseSubject::NodeLike("x".to_owned())]);
     subjects.extend(KEYS.map(|key| BrowseSubject::Keys(key.into())));
     subjects.extend(["s", "t"].map(|service| BrowseSubject::InstancesOf(service.to_owned())));
     for node in NODES {

@@ -23,8 +23,12 @@ pub(super) fn page(browse: &Browse, state: &State, rights: &Rights) -> (IndexMar
     match &browse.subject {
         BrowseSubject::Services => (whole, catalog.services()),
         BrowseSubject::Nodes => (whole, catalog.members(&mut state.nodes().names().filter_map(|name| catalog.member(name, None)))),
-        BrowseSubject::InstancesOf(service) => (state.services().marks_of_health(service), catalog.members(&mut catalog.instances(service))),
-        BrowseSubject::ServiceLike(given) => (whole, similar(given, &mut state.services().names(), &|name| catalog.instances(name).next().is_some())),
+        BrowseSubject::InstancesOf(service) => {
+            (state.services().marks_of_health(service), catalog.members(&mut catalog.instances(service)))
+        }
+        BrowseSubject::ServiceLike(given) => {
+            (whole, similar(given, &mut state.services().names(), &|name| catalog.instances(name).next().is_some()))
+        }
         BrowseSubject::NodeLike(given) => (whole, similar(given, &mut state.nodes().names(), &|name| catalog.member(name, None).is_some())),
         BrowseSubject::InstancesOn(node) => {
             let node = fold(node);
