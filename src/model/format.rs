@@ -14,7 +14,7 @@ use std::fmt;
 /// | 1 | 0.2.0 | the command that raises the level and its snapshot section; queries for names below another |
 /// | 2 | 0.2.0 | ACLs and RPCs that carry a token; sequential keys; the history of checks |
 /// | 3 | 0.2.0 | prefix tombstones and reaping in slices; shared large responses; federation |
-/// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10 |
+/// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
 ///
 /// A level is frozen once a build has advertised it. New formats get the next level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,6 +35,8 @@ impl FormatLevel {
     pub const IDENTITY: FormatLevel = FormatLevel(4);
     /// Required for the fields, check types and limits that Consul added after 1.10.
     pub const LATER_CONSUL: FormatLevel = FormatLevel(4);
+    /// Required for linearizable reads at followers.
+    pub const FOLLOWER_READS: FormatLevel = FormatLevel(4);
     /// The newest level that this release reads.
     pub const NEWEST: FormatLevel = FormatLevel(4);
     /// The gossip tag in which a server advertises its newest level. Without it, level 0 is assumed.

@@ -34,7 +34,7 @@ use tokio::sync::Semaphore;
 pub(super) type OpenRaft<R> = openraft::Raft<Types<R>, StateMachine<R>>;
 
 /// The consistency of a linearizable read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Consistency {
     /// A lease read while the leader's lease holds, with a margin for 5 % clock drift, and ReadIndex otherwise. This is
     /// Consul's `default` mode, which in Consul can be briefly stale after a partition.
@@ -78,6 +78,8 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) contacts: Arc<Contacts>,
     /// See [`Raft::watch_cut_off`].
     pub(super) cut_off: watch::Sender<bool>,
+    /// See [`Raft::is_lagging`].
+    pub(super) lagging: watch::Sender<bool>,
     pub(super) freshness: LogCurrency,
     /// The arrival of the leader's last message, in nanoseconds of [`Runtime::boot_time`]; 0 is never.
     pub(super) leader_seen: AtomicU64,
@@ -164,7 +166,7 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// On the leader: a view with every write acknowledged before this call.
+    /// On the leader: a view with every write that was acknowledged, or applied by any server, before this call.
     ///
     /// Reads share a leadership proof if it starts after they arrived. Under a valid lease a proof costs one message to
     /// openraft, and default reads reuse it briefly.
@@ -186,7 +188,7 @@ impl<R: Runtime> Raft<R> {
                 index
             }
         };
-        let view = self.view();
+        let (index, view) = (index.max(self.0.recent_proof.announced()), self.view());
         if view.log >= index {
             return Ok(view);
         }

@@ -14,6 +14,8 @@ use std::time::Duration;
 const CUT_OFF_AFTER: Duration = Duration::from_millis(1_500);
 /// So is one that gets heartbeats but whose log is this far behind.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// A follower lags if its log is this far behind the leader's last message. An election alone does not count.
+const LAGGING_AFTER: Duration = Duration::from_millis(250);
 /// How often a follower checks whether it is cut off.
 const FOLLOWER_INTERVAL: Duration = Duration::from_millis(250);
 /// A leader steps down after this many heartbeats without a quorum. They are counted, not timed, so that a stall of the
@@ -46,6 +48,8 @@ pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Op
         let is_longer = |silence: Option<Duration>, limit| silence.is_none_or(|silence| silence > limit);
         let is_cut_off = is_longer(raft.leader_silence(), CUT_OFF_AFTER) || is_longer(raft.last_contact(), STALLED_AFTER);
         raft.0.cut_off.send_if_modified(|was| std::mem::replace(was, is_cut_off) != is_cut_off);
+        let is_lagging = is_cut_off || is_longer(raft.last_contact(), raft.leader_silence().unwrap_or_default() + LAGGING_AFTER);
+        raft.0.lagging.send_if_modified(|was| std::mem::replace(was, is_lagging) != is_lagging);
         if now.role == RaftRole::Stopped {
             return None;
         } else if now.is_us() && !is_idle {

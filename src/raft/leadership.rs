@@ -96,6 +96,16 @@ impl<R: Runtime> Raft<R> {
         self.0.cut_off.subscribe()
     }
 
+    /// Whether this server is cut off, or receives committed entries much later than heartbeats.
+    pub fn is_lagging(&self) -> bool {
+        *self.0.lagging.borrow()
+    }
+
+    /// Watches [`is_lagging`](Raft::is_lagging).
+    pub fn watch_lagging(&self) -> watch::Receiver<bool> {
+        self.0.lagging.subscribe()
+    }
+
     fn silence(&self, received: &AtomicU64) -> Option<Duration> {
         let (leadership, now) = (self.leadership(), R::boot_time());
         if !leadership.is_us() {

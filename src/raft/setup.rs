@@ -114,6 +114,7 @@ impl<R: Runtime> Raft<R> {
             leadership,
             contacts,
             cut_off: watch::channel(true).0,
+            lagging: watch::channel(true).0,
             freshness: Default::default(),
             leader_seen: AtomicU64::new(0),
             has_quorum_until: AtomicU64::new(0),

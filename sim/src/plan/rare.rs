@@ -34,6 +34,8 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
 
 /// Rare paths without a buggify point of their own, reached through faults or other points.
 pub const PLACES: &[(&str, &str)] = &[
+    ("follower-read", "a follower answers a linearizable read from its own state"),
+    ("lagging-follower-read", "a follower does not reach a read index in time, and forwards the read"),
     ("log-truncated", "a follower drops entries that its leader does not have"),
     ("snapshot-installed", "a follower installs its leader's snapshot"),
     ("superseded-write", "a late write of an agent is rejected"),

@@ -83,6 +83,7 @@ impl<R: Runtime> Agent<R> {
             AgentRequest::Federation(request) => {
                 Box::pin(self.respond_for_federation(&requester, request)).await.map(AgentResponse::Federation)
             }
+            AgentRequest::ReadIndex(request) => router.grant_read_index(request).await,
             AgentRequest::OfferedRows(number) => router.offered_rows(number),
             AgentRequest::Write { command, relay } => {
                 let written = router.write(&requester, command, Some(relay)).await;

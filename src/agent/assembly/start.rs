@@ -38,7 +38,7 @@ use crate::logic::watches::check_filters;
 use crate::model::simulation::if_planted;
 use crate::model::{NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::raft::{self, Raft, RpcPeers};
+use crate::raft::{Consistency, self, Raft, RpcPeers};
 use crate::rpc;
 use crate::runtime::{Disk, Runtime};
 use crate::tls::AgentTls;
@@ -236,6 +236,10 @@ impl<R: Runtime> Agent<R> {
                 self.keep(async move { router.follow_the_leader().await });
             }
             Some(raft) => {
+                for consistency in [Consistency::Default, Consistency::Consistent] {
+                    let (router, raft) = (router.clone(), raft.clone());
+                    self.keep(async move { router.serve_follower_reads(&raft, consistency).await });
+                }
                 let (log, status) = (raft.clone(), self.0.status.clone());
                 self.keep(async move { router.keep_detour(&log, &status).await });
                 self.keep(async move { subscriptions.drop_idle_subscriptions().await });

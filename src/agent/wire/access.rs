@@ -23,7 +23,7 @@ impl AgentRequest {
     pub(crate) fn access(&self) -> CallAccess<'_> {
         match self {
             AgentRequest::Peers | AgentRequest::WanCoordinates => CallAccess::Open,
-            AgentRequest::Claim { .. } | AgentRequest::ClaimStands { .. } => CallAccess::Servers,
+            AgentRequest::Claim { .. } | AgentRequest::ClaimStands { .. } | AgentRequest::ReadIndex(_) => CallAccess::Servers,
             // Also without ACLs.
             AgentRequest::Write { command: Command::Identity(_) | Command::Migration(_), .. } => CallAccess::Servers,
             AgentRequest::SaveSnapshot { .. } | AgentRequest::SnapshotPart { .. } => CallAccess::Needs(Resource::Acl.write(), ""),

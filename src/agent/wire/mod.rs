@@ -4,12 +4,14 @@ mod access;
 mod answer;
 pub(crate) mod enrollment;
 mod federation;
+mod read_index;
 
 pub(crate) use access::CallAccess;
 pub(crate) use answer::ArchiveOffer;
 pub use answer::{CacheStatus, PoolKind, QueryAnswer, QueryBackend, RequestError};
 pub use federation::FailoverResult;
 pub(crate) use federation::{FederationRequest, FederationResponse};
+pub(crate) use read_index::{AclEnforcement, ReadIndexRequest};
 
 use crate::acl::Denial;
 use crate::api::identity::{IdentityOperation, IdentityOutcome};
@@ -117,6 +119,7 @@ pub(crate) enum AgentRequest {
     /// The rows of the offer with this ID.
     OfferedRows(u128),
     Federation(FederationRequest),
+    ReadIndex(ReadIndexRequest),
 }
 
 impl AgentRequest {
@@ -127,6 +130,7 @@ impl AgentRequest {
             AgentRequest::Read { query, .. } => query.needs(),
             AgentRequest::ReadOrOffer { query, .. } => query.needs().max(FormatLevel::SHARED_ANSWERS),
             AgentRequest::Operate { operation: Operation::Identity(_) | Operation::Migration(_), .. } => FormatLevel::IDENTITY,
+            AgentRequest::ReadIndex(_) => FormatLevel::FOLLOWER_READS,
             AgentRequest::OfferedRows(_) => FormatLevel::SHARED_ANSWERS,
             AgentRequest::Federation(_) | AgentRequest::Operate { operation: Operation::Replication, .. } => FormatLevel::FEDERATION,
             AgentRequest::Subscribe(ask) | AgentRequest::ChangeSubscription(ask) => {
@@ -204,6 +208,8 @@ pub(crate) enum AgentResponse {
     Federation(FederationResponse),
     Identity(IdentityOutcome),
     Migration(Box<MigrationStatus>),
+    /// A log position, which a restore does not shift.
+    ReadIndex(Index),
 }
 
 impl AgentResponse {

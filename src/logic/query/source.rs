@@ -7,7 +7,7 @@
 //!
 //! | request | a server reads | a client agent reads |
 //! |---|---|---|
-//! | default, or `consistent` | the leader's state | the leader's state |
+//! | default, or `consistent` | its own state at the leader's read index, else the leader's | the same, at its server |
 //! | `stale` | its own state | any server's state |
 //! | `max_stale=5s`, last leader contact 7 s ago | the leader's state | any server, which decides likewise |
 //! | `cached` | its own state | its cache |
@@ -35,7 +35,7 @@ pub enum ReadSource {
         /// Time since the last contact with the leader.
         last_contact: Duration,
     },
-    /// The leader, after it has confirmed its leadership.
+    /// The leader, after it has confirmed its leadership, or a follower that has applied its read index.
     Leader,
     /// The leader, though the client did not ask for it: this server's state may be older than `max_stale` allows.
     LeaderInstead,
@@ -55,6 +55,19 @@ impl ReadSource {
             (ReaderRole::Server, ReadMode::Stale { .. }, None) => ReadSource::NobodyYet,
             (ReaderRole::Server, ReadMode::Stale { max_age: Some(max) }, Some(age)) if age > max => ReadSource::LeaderInstead,
             (ReaderRole::Server, ReadMode::Stale { .. }, Some(last_contact)) => ReadSource::OwnState { last_contact },
+        }
+    }
+}
+
+impl Query {
+    /// Whether a follower leaves a linearizable read of this to the leader.
+    pub fn is_for_leader(&self) -> bool {
+        match self {
+            // Each server retains its own window of history, which a restart empties.
+            Query::KvAt { .. } | Query::KvListAt { .. } | Query::KvHistory { .. } | Query::KvChanges { .. } => true,
+            // Revocations of tokens and certificates depend on these, and must not wait for a queue or for replication.
+            Query::LastChange | Query::Trust => true,
+            _ => false,
         }
     }
 }

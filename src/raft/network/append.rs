@@ -49,6 +49,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         &self,
         mut append: AppendEntriesRequest<Types<R>>,
     ) -> impl Future<Output = Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>>> + Send + use<R, P> {
+        self.shared.recent_proof.announce(append.leader_commit.map(|id| id.index()));
         let (peer, asked) = (self.clone(), wire::last_of::<R>(&append));
         async move {
             let guess = peer.matching().guess(&append, peer.shared_entry(append.vote.leader_id.term));

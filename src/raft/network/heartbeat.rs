@@ -23,6 +23,7 @@ const CONGESTING_BYTES: usize = 32 << 10;
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     /// Sends a heartbeat, and duplicates until it is answered.
     pub(super) async fn heartbeat(&self, request: AppendEntriesRequest<Types<R>>) -> Appended<R> {
+        self.shared.recent_proof.announce(request.leader_commit.map(|id| id.index()));
         let (term, body) = (request.vote.leader_id.term, wire::request(self.id, &request));
         let send = |way: &P, body: Bytes| {
             let (id, contacts, sent) = (self.id, self.shared.contacts.clone(), R::boot_time());

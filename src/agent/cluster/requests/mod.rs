@@ -1,6 +1,7 @@
 //! Request routing: a request is served here if this server can, and otherwise forwarded once to a server that can.
 
 mod detour;
+mod follower_read;
 mod kept_lists;
 mod lock_delay;
 mod majority;
@@ -85,6 +86,8 @@ pub(crate) struct Router<R: Runtime> {
     refusing: RefusingServers,
     majority: majority::MajorityWatch,
     detours: detour::Detours,
+    /// By [`Consistency`](crate::raft::Consistency).
+    read_index_queues: [follower_read::ReadIndexQueue; 2],
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
     federation: FederationState<R>,
@@ -116,6 +119,7 @@ impl<R: Runtime> Router<R> {
             refusing: RefusingServers::default(),
             majority: Default::default(),
             detours: detour::Detours::new(),
+            read_index_queues: Default::default(),
             shared: shared_answers::SharedAnswers::new::<R>(),
             access,
         }

@@ -1,4 +1,4 @@
-//! Reads and blocking queries: linearizable from the leader, or with `stale` from any server.
+//! Reads and blocking queries: linearizable from the leader or an up-to-date follower, or `stale` from any server.
 
 use super::shared_answers::ReadPurpose;
 use super::unreached_index::is_beyond;
@@ -25,9 +25,11 @@ const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// How fresh a view is known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ViewProof {
+pub(super) enum ViewProof {
     /// This server confirmed its leadership, so the view has every write acknowledged before the read.
     OfLeader,
+    /// The same holds because this server has applied its leader's read index.
+    OfFollower,
     /// It may be stale.
     None,
 }
@@ -50,7 +52,7 @@ impl<R: Runtime> Router<R> {
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         let (first, began, mut resumed) = (options, R::now(), None::<Box<ReadOptions>>);
-        let mut is_first_attempt = true;
+        let (mut is_first_attempt, mut may_follow) = (true, relay != Some(Relay::Server) && !query.is_for_leader());
         loop {
             let (options, sent) = (resumed.as_deref().unwrap_or(first), R::now());
             // Decided per attempt, because an election may have changed the leader.
@@ -65,6 +67,13 @@ impl<R: Runtime> Router<R> {
                     return Box::pin(self.read(query, &fresh, relay)).await;
                 }
                 (ReadSource::NobodyYet, _) => AttemptEnd::Again,
+                (ReadSource::Leader, Some(raft)) if may_follow && self.reads_as_follower(raft) && !is_consuls(query, &raft.view()) => {
+                    may_follow = false;
+                    if !self.has_caught_up(consistency_of(options.mode)).await {
+                        continue;
+                    }
+                    self.read_current(raft, raft.view(), ViewProof::OfFollower, query, options).await
+                }
                 (ReadSource::Leader | ReadSource::AnyServer | ReadSource::OwnState { .. }, _) => match self.route_to_leader(relay)? {
                     RouteTarget::Here(raft) => self.read_proven(raft, query, options).await,
                     RouteTarget::There { addr, relay } => Box::pin(self.read_there(addr, relay, query, options, &hold)).await,
@@ -163,37 +172,43 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Completes when a blocking query must move to another server to see changes.
-    async fn must_move(&self, raft: &Raft<R>, mode: ReadMode) {
-        if matches!(mode, ReadMode::Stale { .. }) {
-            return self.detours.other_than(None).await;
+    async fn must_move(&self, raft: &Raft<R>, proof: ViewProof) {
+        match proof {
+            ViewProof::None => self.detours.other_than(None).await,
+            ViewProof::OfFollower => _ = raft.watch_lagging().wait_for(|is_lagging| *is_lagging).await,
+            ViewProof::OfLeader => {
+                let mut cut_off = raft.watch_cut_off();
+                while cut_off.changed().await.is_ok() && !*cut_off.borrow() {}
+            }
         }
-        let mut cut_off = raft.watch_cut_off();
-        while cut_off.changed().await.is_ok() && !*cut_off.borrow() {}
     }
 
     async fn read_proven(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> AttemptEnd<Answered> {
-        let consistency = match options.mode {
-            ReadMode::Consistent => Consistency::Consistent,
-            ReadMode::Default | ReadMode::Stale { .. } => Consistency::Default,
-        };
         // A partitioned leader never gets its quorum. Once it notices, the retry finds the new leader.
-        match raft.read_view_within(self.config().rpc_hold_timeout, consistency).await {
+        match raft.read_view_within(self.config().rpc_hold_timeout, consistency_of(options.mode)).await {
             Ok(Ok(view)) if is_consuls(query, &view) => {
                 drop(view);
                 self.forward_read(query, options).await
             }
-            Ok(Ok(view)) => match self.answer_or_wait(raft, view, ViewProof::OfLeader, query, options).await {
-                Ok(answer) => {
-                    AttemptEnd::Done(Ok(Answered { answer, known_leader: true, last_contact: Duration::ZERO, mode: options.mode }))
-                }
-                Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
-                Err(refusal) => AttemptEnd::refused(refusal),
-            },
+            Ok(Ok(view)) => self.read_current(raft, view, ViewProof::OfLeader, query, options).await,
             Ok(Err(e)) => match e.retry() {
                 Retry::At(_) | Retry::Soon => AttemptEnd::Again,
                 Retry::Never => AttemptEnd::Done(Err(refusal_of(&e))),
             },
             Err(_) => AttemptEnd::Again,
+        }
+    }
+
+    /// Answers from a view that is proven to be current.
+    async fn read_current(&self, raft: &Raft<R>, view: Arc<View>, proof: ViewProof, query: &Query, options: &ReadOptions) -> AttemptEnd<Answered> {
+        // A follower may have just applied the start of a migration.
+        if is_consuls(query, &view) {
+            return AttemptEnd::Again;
+        }
+        match self.answer_or_wait(raft, view, proof, query, options).await {
+            Ok(answer) => AttemptEnd::Done(Ok(Answered { answer, known_leader: true, last_contact: Duration::ZERO, mode: options.mode })),
+            Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
+            Err(refusal) => AttemptEnd::refused(refusal),
         }
     }
 
@@ -234,13 +249,13 @@ impl<R: Runtime> Router<R> {
             return Ok(self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?.0);
         }
         if !is_beyond(options.min_index, &view) {
-            return Box::pin(self.answer_or_wait_until(raft, view, query, options, R::now() + self.wait_of(options))).await;
+            return Box::pin(self.answer_or_wait_until(raft, view, proof, query, options, R::now() + self.wait_of(options))).await;
         }
         // A denied query does not block.
         self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?;
         drop(view);
         match proof {
-            ViewProof::OfLeader => Box::pin(self.answer_after_pause(raft, query, options)).await,
+            ViewProof::OfLeader | ViewProof::OfFollower => Box::pin(self.answer_after_pause(raft, query, options)).await,
             ViewProof::None => Box::pin(self.look_for_index(raft, query, options)).await,
         }
     }
@@ -251,6 +266,7 @@ impl<R: Runtime> Router<R> {
         &self,
         raft: &Raft<R>,
         mut view: Arc<View>,
+        proof: ViewProof,
         query: &Query,
         options: &ReadOptions,
         until: Instant,
@@ -296,7 +312,7 @@ impl<R: Runtime> Router<R> {
                     () = R::sleep_until(until) => None,
                     view = change => Some(view),
                     () = self.stopping() => None,
-                    () = self.must_move(raft, options.mode) => return Err(Refusal::NotLeader(None)),
+                    () = self.must_move(raft, proof) => return Err(Refusal::NotLeader(None)),
             };
             is_over = woken_by.is_none();
             // All queries woken by one change use the same view, and so share their answer.
@@ -331,6 +347,13 @@ impl<R: Runtime> Router<R> {
             Relay::Client => self.config().rpc_hold_timeout + SLACK * 2,
             Relay::Server => hold.left::<R>() + SLACK,
         }
+    }
+}
+
+fn consistency_of(mode: ReadMode) -> Consistency {
+    match mode {
+        ReadMode::Consistent => Consistency::Consistent,
+        ReadMode::Default | ReadMode::Stale { .. } => Consistency::Default,
     }
 }
 

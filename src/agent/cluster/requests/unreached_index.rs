@@ -5,6 +5,7 @@
 //! the leader can distinguish the two cases, so this server asks it.
 
 use super::Router;
+use super::read::ViewProof;
 use super::shared_answers::ReadPurpose;
 use crate::agent::wire::{Refusal, Relay};
 use crate::api::read::ReadOptions;
@@ -55,7 +56,7 @@ impl<R: Runtime> Router<R> {
             () = self.stopping() => None,
         };
         match found {
-            Some(IndexLookup::Here(view)) => self.answer_or_wait_until(raft, view, query, options, until).await,
+            Some(IndexLookup::Here(view)) => self.answer_or_wait_until(raft, view, ViewProof::None, query, options, until).await,
             Some(IndexLookup::Nowhere) | None => Ok(self.answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once).await?.0),
         }
     }

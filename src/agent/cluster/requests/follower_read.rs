@@ -1,0 +1,130 @@
+//! Linearizable reads from a follower's own state (Ongaro's dissertation, section 6.4).
+//!
+//! The follower asks the leader for a *read index*, and answers once it has applied that entry. Reads that arrive
+//! during one request share the next. Whenever that fails, they are forwarded to the leader.
+
+use super::{AttemptEnd, Repeat, RouteTarget, Router};
+use crate::agent::wire::{AclEnforcement, AgentRequest, AgentResponse, ReadIndexRequest, Refusal, Relay};
+use crate::model::simulation::{if_planted, reached};
+use crate::model::{FormatLevel, Index, Requester};
+use crate::raft::{Consistency, Raft};
+use crate::runtime::{Runtime, timeout};
+use std::sync::OnceLock;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// Reads that wait for the next request. Further ones are forwarded.
+const MAX_QUEUED: usize = 65_536;
+/// How long a follower may take to apply the read index. The commit index left the leader no later than the read index,
+/// unless entries were in its way.
+const CATCH_UP: Duration = Duration::from_millis(50);
+
+/// The reads of one consistency mode that wait for a read index.
+#[derive(Default)]
+pub(super) struct ReadIndexQueue(OnceLock<mpsc::Sender<oneshot::Sender<()>>>);
+
+impl ReadIndexQueue {
+    /// Whether a round that began after this call has succeeded.
+    async fn join(&self) -> bool {
+        let (reader, released) = oneshot::channel();
+        self.0.get().is_some_and(|queue| queue.try_send(reader).is_ok()) && released.await.is_ok()
+    }
+
+    /// Opens the queue. Until then, and once the receiver is dropped, [`join`](Self::join) fails at once.
+    fn open(&self) -> mpsc::Receiver<oneshot::Sender<()>> {
+        let (queue, readers) = mpsc::channel(MAX_QUEUED);
+        self.0.get_or_init(|| queue);
+        readers
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Whether this server is a follower that may try to answer linearizable reads.
+    pub(super) fn reads_as_follower(&self, raft: &Raft<R>) -> bool {
+        if raft.leadership().is_us() || raft.is_lagging() {
+            return false;
+        }
+        // The level rules out an older leader in later terms too, whose own reads could fall behind a follower's. A
+        // server without a replica of the ACLs caches tokens, and only the leader's cache sees every change.
+        let state = &raft.view().state;
+        state.format() >= FormatLevel::FOLLOWER_READS && !self.access().lacks_replica(state)
+    }
+
+    /// Whether this follower has now applied every write that was acknowledged or read before this call.
+    pub(super) async fn has_caught_up(&self, consistency: Consistency) -> bool {
+        self.read_index_queues[consistency as usize].join().await
+    }
+
+    /// Requests read indexes for waiting reads, one at a time.
+    pub(crate) async fn serve_follower_reads(&self, raft: &Raft<R>, consistency: Consistency) {
+        let (mut queue, mut readers, mut last_index) = (self.read_index_queues[consistency as usize].open(), Vec::new(), 0);
+        while queue.recv_many(&mut readers, MAX_QUEUED).await > 0 {
+            // A follower that has not even reached the last read index would only delay these reads.
+            if raft.view().log >= last_index
+                && let Some(index) = self.request_read_index(raft, consistency).await
+            {
+                last_index = index;
+                if_planted!("early-follower-read" => last_index = 0);
+                if_planted!("shared-read-index" => readers.extend(std::iter::from_fn(|| queue.try_recv().ok())));
+                let is_applied = matches!(timeout::<R, _>(CATCH_UP, raft.applied(last_index)).await, Ok(Ok(())));
+                reached("lagging-follower-read", !is_applied);
+                if reached("follower-read", is_applied) {
+                    readers.drain(..).for_each(|reader| _ = reader.send(()));
+                }
+            }
+            readers.clear();
+        }
+    }
+
+    async fn request_read_index(&self, raft: &Raft<R>, consistency: Consistency) -> Option<Index> {
+        let leader = raft.leadership().leader?.id;
+        let Ok(RouteTarget::There { addr, relay: Relay::Server }) = self.route_to_leader(None) else { return None };
+        let request = AgentRequest::ReadIndex(ReadIndexRequest { leader, consistency, enforcement: self.enforcement() });
+        let asking = self.ask_leader(&Requester::Anonymous, addr, &request, Repeat::Always, self.read_index_timeout());
+        // The RPC's own timeout stretches while other data moves on its connection.
+        match timeout::<R, _>(self.read_index_timeout(), asking).await {
+            Ok(AttemptEnd::Done(Ok(AgentResponse::ReadIndex(index)))) => Some(index),
+            _ => None,
+        }
+    }
+
+    /// The leader's response to a follower.
+    pub(crate) async fn grant_read_index(&self, request: ReadIndexRequest) -> Result<AgentResponse, Refusal> {
+        let raft = self.raft().filter(|raft| raft.id() == request.leader).ok_or(Refusal::NotLeader(None))?;
+        if !request.enforcement.agrees_with(self.enforcement()) {
+            return Err(Refusal::Refused("the follower's ACL settings or clock differ from the leader's".to_owned()));
+        }
+        match raft.read_view_within(self.read_index_timeout(), request.consistency).await {
+            Ok(Ok(view)) => Ok(AgentResponse::ReadIndex(view.log)),
+            Ok(Err(_)) | Err(_) => Err(Refusal::NotLeader(raft.leadership().leader)),
+        }
+    }
+
+    /// A read waits for at most two requests, and keeps half of its time for being forwarded.
+    fn read_index_timeout(&self) -> Duration {
+        self.config().rpc_hold_timeout / 4
+    }
+
+    fn enforcement(&self) -> AclEnforcement {
+        AclEnforcement::of(&self.access().settings(), R::wall())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAX_QUEUED, ReadIndexQueue};
+    use futures_util::FutureExt;
+
+    #[test]
+    fn a_read_is_turned_away_unless_the_queue_is_served_and_has_room() {
+        let queue = ReadIndexQueue::default();
+        assert_eq!(queue.join().now_or_never(), Some(false));
+        let mut readers = queue.open();
+        let mut reads: Vec<_> = (0..MAX_QUEUED).map(|_| Box::pin(queue.join())).collect();
+        assert!(reads.iter_mut().all(|read| read.now_or_never().is_none()));
+        assert_eq!(queue.join().now_or_never(), Some(false));
+        readers.try_recv().unwrap().send(()).unwrap();
+        drop(readers);
+        assert_eq!([0, 1].map(|at| reads[at].as_mut().now_or_never()), [Some(true), Some(false)]);
+    }
+}
