@@ -3,6 +3,7 @@
 use super::context::{InstanceOrder, LookupResult, QuestionContext};
 use super::grammar::NameMeaning;
 use super::plan::QuestionPlan;
+use super::service::{is_called, is_wanted};
 use crate::logic::query::{Instance, InstanceList, RowPosition, Rows};
 use crate::model::CheckStatus;
 use rand::{Rng, RngExt};
@@ -65,31 +66,41 @@ impl<'a> QuestionContext<'a> {
         }
     }
 
-    /// Fills `picks` with the eligible instances, in response order.
-    pub(super) fn pick<R: Rng>(&self, picks: &mut Vec<ChosenInstance>, rng: &mut R) {
+    /// Fills `picks` with the eligible instances, in response order. With `enough`, it stops at that many distinct
+    /// addresses of the queried family, and looks at no further instance.
+    pub(super) fn pick<R: Rng>(&self, picks: &mut Vec<ChosenInstance>, enough: Option<usize>, rng: &mut R) {
+        let (instances, label) = (self.instances(), self.label());
+        let is_shuffled = matches!(
+            self.found,
+            LookupResult::Rows { order: InstanceOrder::Shuffled, .. } | LookupResult::Executed { order: InstanceOrder::Shuffled, .. }
+        );
+        let unplaced = |row| ChosenInstance { row, place: Locality::Named, order: 0, leads_target: true, leads_node: true };
         picks.clear();
-        let label = self.label();
-        let chosen = self.instances().positions().filter(|(_, instance)| self.takes(instance));
-        let chosen = chosen.filter(|(_, instance)| label.is_none_or(|label| super::service::is_called(instance, label)));
-        picks.extend(chosen.map(|(row, instance)| ChosenInstance {
-            row,
-            place: Locality::of(address_of(instance)),
-            order: 0,
-            leads_target: true,
-            leads_node: true,
-        }));
-        match self.found {
-            LookupResult::Rows { order: InstanceOrder::Shuffled, .. } | LookupResult::Executed { order: InstanceOrder::Shuffled, .. } => {
-                shuffle(picks, rng)
+        instances.positions().for_each(|(row, _)| picks.push(unplaced(row)));
+        let (mut kept, mut seen) = (0, Vec::new());
+        for next in 0..picks.len() {
+            // One step of a Fisher-Yates shuffle.
+            if is_shuffled && next + 1 < picks.len() {
+                picks.swap(next, rng.random_range(next..instances.len()));
             }
-            LookupResult::Rows { order: InstanceOrder::AsFound, .. }
-            | LookupResult::Executed { order: InstanceOrder::AsFound, .. }
-            | LookupResult::Nothing
-            | LookupResult::NoQuery
-            | LookupResult::Between
-            | LookupResult::Unknown => {}
+            let instance = &instances[picks[next].row];
+            if !self.takes(instance) || label.is_some_and(|label| !is_called(instance, label)) {
+                continue;
+            }
+            let place = Locality::of(address_of(instance));
+            if enough.is_some() && matches!(place, Locality::At(address) if is_wanted(address, self.request.kind)) {
+                if seen.contains(&place) {
+                    continue;
+                }
+                seen.push(place);
+            }
+            picks[kept] = ChosenInstance { place, order: kept, ..picks[next] };
+            kept += 1;
+            if enough == Some(seen.len()) {
+                break;
+            }
         }
-        picks.iter_mut().enumerate().for_each(|(at, pick)| pick.order = at);
+        picks.truncate(kept);
     }
 
     /// The label of the queried instance, if the query names one.
@@ -130,13 +141,6 @@ impl<'a> QuestionContext<'a> {
                 }
             }
         }
-    }
-}
-
-/// Fisher-Yates shuffle.
-fn shuffle<R: Rng>(picks: &mut [ChosenInstance], rng: &mut R) {
-    for last in (1..picks.len()).rev() {
-        picks.swap(last, rng.random_range(0..=last));
     }
 }
 

@@ -57,7 +57,7 @@ impl Composer {
     /// Randomly selects and orders the instances. Returns the host names, used as addresses of instances or nodes, that
     /// must be resolved to complete the response. Pass their records to [`Composer::compose`].
     pub fn choose<R: Rng>(&mut self, query: &QuestionContext<'_>, rng: &mut R) -> Vec<OwnedName> {
-        query.pick(&mut self.picks, rng);
+        query.pick(&mut self.picks, query.enough_addresses(), rng);
         query.names_to_follow(&self.picks)
     }
 
@@ -97,6 +97,26 @@ impl Composer {
 }
 
 impl<'a> QuestionContext<'a> {
+    /// Whether the response is limited to 512 bytes.
+    pub(super) fn is_plain(&self) -> bool {
+        self.request.transport == Transport::Udp && self.request.edns.is_none_or(|edns| usize::from(edns.udp_size) <= 512)
+    }
+
+    /// The maximum number of answer records.
+    pub(super) fn max_answers(&self) -> usize {
+        if self.is_plain() { self.settings.udp_answer_limit.clamp(1, MAX_PLAIN) } else { usize::MAX }
+    }
+
+    /// For a response with only a few of a service's addresses: one more than it holds, which shows truncation.
+    fn enough_addresses(&self) -> Option<usize> {
+        let is_apex = matches!(self.plan, QuestionPlan::Ask(ask) if ask.subject == NameMeaning::Apex);
+        let limit = match self.settings.a_record_limit {
+            0 => self.max_answers(),
+            limit => self.max_answers().min(limit),
+        };
+        (service::takes_alias(self.request.kind) && !is_apex && limit <= MAX_PLAIN).then(|| limit + 1)
+    }
+
     /// The name writer for this query's zone.
     fn naming(&self) -> NameWriter<'a> {
         let datacenter = match self.found {
@@ -205,18 +225,6 @@ impl ResponseBuilder<'_, '_> {
     /// The query type.
     pub(super) fn kind(&self) -> RecordType {
         self.query.request.kind
-    }
-
-    /// Whether the response is limited to 512 bytes.
-    pub(super) fn is_plain(&self) -> bool {
-        let request = self.query.request;
-        request.transport == Transport::Udp && request.edns.is_none_or(|edns| usize::from(edns.udp_size) <= 512)
-    }
-
-    /// The maximum number of answer records.
-    pub(super) fn max_answers(&self) -> usize {
-        let limit = self.query.settings.udp_answer_limit;
-        if self.is_plain() { limit.clamp(1, MAX_PLAIN) } else { usize::MAX }
     }
 
     /// Appends an answer.

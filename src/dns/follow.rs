@@ -92,7 +92,7 @@ impl<'a> QuestionContext<'a> {
             return Vec::new();
         }
         let mut picks = Vec::new();
-        self.pick(&mut picks, rng);
+        self.pick(&mut picks, None, rng);
         let record = |ttl: DnsTtl, content: FollowedTarget| LookedUpRecord { owner: self.request.name.to_owned(), ttl, content };
         if let FollowedAddresses::Name(name) = self.places(&picks) {
             return self.name_at(name).map(|name| record(self.ttl(), FollowedTarget::Alias(name))).into_iter().collect();

@@ -86,7 +86,7 @@ fn addresses(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         limit => response.picks.truncate(limit),
     }
     for at in 0..response.picks.len() {
-        if at == response.max_answers() {
+        if at == response.query.max_answers() {
             return response.omit();
         }
         let Some(address) = wanted(&response.picks[at]) else { continue };
@@ -139,7 +139,7 @@ fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     );
     let mut written = 0;
     for at in 0..response.picks.len() {
-        if written == response.max_answers() {
+        if written == response.query.max_answers() {
             return response.omit();
         }
         let pick = response.picks[at];
@@ -282,7 +282,7 @@ fn weight_of(query: &QuestionContext<'_>, instance: &Instance) -> u16 {
 fn instances(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     let instances = response.query.instances();
     for at in 0..response.picks.len() {
-        if at == response.max_answers() {
+        if at == response.query.max_answers() {
             return response.omit();
         }
         let label = label_of(&instances[response.picks[at].row]);

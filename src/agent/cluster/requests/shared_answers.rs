@@ -1,8 +1,8 @@
 //! Large answers are built once for identical queries, and sent once to each agent.
 //!
-//! Example: 200 clients of a follower watch a service of 10,000 instances. Each query goes to the leader separately, so
-//! each is linearizable. When an instance changes, the leader builds the list once and answers all 200 with the ID of
-//! an *offer*. The follower fetches that offer once.
+//! Example: 200 clients of a client agent watch a service of 10,000 instances. Each query goes to a server separately, so
+//! each is linearizable. When an instance changes, the server builds the list once and answers all 200 with the ID of
+//! an *offer*. The agent fetches that offer once.
 
 use super::Router;
 use super::kept_lists::{KeptLists, ListHold, ListSlot};
@@ -18,6 +18,7 @@ use crate::raft::View;
 use crate::runtime::Runtime;
 use crate::state::State;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -27,6 +28,8 @@ pub(crate) type HeldAnswer = (Answer, Option<ListHold>);
 /// The large answers that this agent recently built, offered or fetched.
 pub(super) struct SharedAnswers {
     made: SharedWork<ListKey, HeldAnswer>,
+    /// Built inline, for readers that cannot wait for a side thread.
+    inline: SharedWork<(ListExtent, ListReader, Query), Arc<Answer>>,
     kept: KeptLists,
     narrowed: SharedWork<(RowsIdentity, Query), (SharedRows, ListHold)>,
     translated: SharedWork<RowsIdentity, SharedRows>,
@@ -72,8 +75,18 @@ impl AccessContext for ListReader {
 
 impl SharedAnswers {
     pub fn new<R: Runtime>() -> Arc<SharedAnswers> {
-        let (made, kept, narrowed, translated, offered, fetched, rows_visited) = Default::default();
-        Arc::new(SharedAnswers { made, kept, narrowed, translated, offered, fetched, threads: SideThreads::new::<R>(), rows_visited })
+        let (made, inline, kept, narrowed, translated, offered, fetched, rows_visited) = Default::default();
+        Arc::new(SharedAnswers {
+            made,
+            inline,
+            kept,
+            narrowed,
+            translated,
+            offered,
+            fetched,
+            threads: SideThreads::new::<R>(),
+            rows_visited,
+        })
     }
 
     fn count(&self, rows: usize) {
@@ -117,6 +130,18 @@ impl<R: Runtime> Router<R> {
         let answer = answer_for(query, &view.state, &rights, self.access())?;
         self.shared.count(answer.rows.count());
         Ok((answer, None))
+    }
+
+    /// Answers `query` without waiting. A large list is reused until it changes.
+    pub(crate) fn answer_inline(&self, query: &Query, state: &State, rights: &Rights) -> Result<Arc<Answer>, Denial> {
+        let build = || answer_for(query, state, rights, self.access()).map(Arc::new);
+        let Some(extent) = query.extent(state) else { return build() };
+        let key = (extent, ListReader { rights: rights.clone(), key_list_policy: self.access().key_list_policy() }, query.clone());
+        let shared = self.shared.inline.once::<R, _>(key, async { build().map(|answer| (answer, extent.rows * ROW_BYTES)) });
+        // Another thread may be building it.
+        let answer = shared.now_or_never().unwrap_or_else(build);
+        debug_assert_eq!(answer, build(), "it is as if made anew");
+        answer
     }
 
     async fn answer_once(

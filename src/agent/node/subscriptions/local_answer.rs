@@ -3,7 +3,6 @@
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
 use crate::acl::Rights;
-use crate::logic::access::answer_for;
 use crate::logic::query::{Answer, Query};
 use crate::model::Requester;
 use crate::raft::Raft;
@@ -53,7 +52,7 @@ impl<R: Runtime> Subscriptions<R> {
     fn viewed(&self, raft: &Raft<R>, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
         let behind = raft.last_contact()?;
         let age = if self.router.keeps_up(raft) { Duration::ZERO } else { behind };
-        Some(LocalAnswer { answer: Arc::new(answer_for(query, &raft.view().state, rights, self.router.access()).ok()?), behind, age })
+        Some(LocalAnswer { answer: self.router.answer_inline(query, &raft.view().state, rights).ok()?, behind, age })
     }
 
     fn copied(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
