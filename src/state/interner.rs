@@ -4,6 +4,7 @@ use super::checks::CheckShape;
 use super::services::{InstanceLabel, SharedService};
 use equivalent::Comparable;
 use imbl::OrdMap;
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -51,18 +52,14 @@ impl<T: ?Sized + Ord> Default for Interner<T> {
 
 impl<T: ?Sized + Ord> Interner<T> {
     /// Interns `part` and increments its count.
-    fn take<'a>(&mut self, part: &'a T) -> Arc<T>
-    where
-        Arc<T>: From<&'a T>,
-    {
-        self.take_shared(part, || Arc::from(part))
-    }
-
-    fn take_shared(&mut self, part: &T, make: impl FnOnce() -> Arc<T>) -> Arc<T> {
-        let known = self.0.get_key_value(&PartKey(part)).map(|(known, users)| (known.clone(), *users));
-        let (part, users) = known.unwrap_or_else(|| (Interned(make()), 0));
-        self.0.insert(part.clone(), users + 1);
-        part.0
+    fn take<P: Borrow<T> + Into<Arc<T>>>(&mut self, part: P) -> Arc<T> {
+        if let Some((known, users)) = self.0.get_key_value_mut(&PartKey(part.borrow())) {
+            *users += 1;
+            return known.0.clone();
+        }
+        let part = part.into();
+        self.0.insert(Interned(part.clone()), 1);
+        part
     }
 
     /// Number of rows that use `part`.
@@ -95,8 +92,7 @@ impl RowInterner {
     }
 
     pub(super) fn label(&mut self, label: InstanceLabel) -> Arc<InstanceLabel> {
-        let shared = Arc::new(label);
-        self.labels.take_shared(&shared.clone(), || shared)
+        self.labels.take(label)
     }
 
     /// Number of instances with this label.
@@ -123,13 +119,11 @@ impl RowInterner {
     }
 
     pub(super) fn service(&mut self, shape: SharedService) -> Arc<SharedService> {
-        let shared = Arc::new(shape);
-        self.services.take_shared(&shared.clone(), || shared)
+        self.services.take(shape)
     }
 
     pub(super) fn check(&mut self, shape: CheckShape) -> Arc<CheckShape> {
-        let shared = Arc::new(shape);
-        self.checks.take_shared(&shared.clone(), || shared)
+        self.checks.take(shape)
     }
 
     pub(super) fn release_text(&mut self, text: &str) {

@@ -34,7 +34,7 @@ impl<O: RowOrder> Ordered<O> {
         self.0.get(&SearchKey(key)).map(|item| &item.0)
     }
 
-    pub(super) fn last(&self) -> Option<&O::Row> {
+    fn last(&self) -> Option<&O::Row> {
         self.0.get_max().map(|item| &item.0)
     }
 
@@ -48,6 +48,25 @@ impl<O: RowOrder> Ordered<O> {
         self.0.range::<_, SearchKey<'_>>(range).map(|item| &item.0)
     }
 
+    /// [`get`](Self::get) for keys that mostly follow each other, which then need no search.
+    pub(super) fn cursor<'a>(&'a self) -> impl FnMut(RowKey<'_>) -> Option<&'a O::Row> {
+        let mut rest = self.from(("", "", ""));
+        move |key| {
+            let has_key = |row: &&O::Row| compare_keys(O::key(row), key).is_eq();
+            rest.next().filter(has_key).or_else(|| {
+                rest = self.from(key);
+                rest.next().filter(has_key)
+            })
+        }
+    }
+
+    /// Inserts a row, and returns whether it is new and the last.
+    pub(super) fn append(&mut self, row: O::Row) -> bool {
+        let ascends = self.last().is_none_or(|last| compare_keys(O::key(last), O::key(&row)).is_lt());
+        self.put(row);
+        ascends
+    }
+
     /// Inserts a row and returns the one that it replaced.
     pub(super) fn put(&mut self, row: O::Row) -> Option<O::Row> {
         self.0.insert(Item(row, PhantomData)).map(|item| item.0)
@@ -58,9 +77,16 @@ impl<O: RowOrder> Ordered<O> {
     }
 }
 
+/// Neighbouring rows mostly share the allocation of their node's or service's name, which then need not be read.
+#[inline]
+fn compare_keys(one: RowKey<'_>, other: RowKey<'_>) -> Ordering {
+    let compare = |one: &str, other: &str| if std::ptr::eq(one, other) { Ordering::Equal } else { one.cmp(other) };
+    compare(one.0, other.0).then_with(|| compare(one.1, other.1)).then_with(|| compare(one.2, other.2))
+}
+
 impl<O: RowOrder> Comparable<Item<O>> for SearchKey<'_> {
     fn compare(&self, item: &Item<O>) -> Ordering {
-        self.0.cmp(&O::key(&item.0))
+        compare_keys(self.0, O::key(&item.0))
     }
 }
 
@@ -78,7 +104,7 @@ impl<O: RowOrder> Clone for Item<O> {
 
 impl<O: RowOrder> Ord for Item<O> {
     fn cmp(&self, other: &Item<O>) -> Ordering {
-        O::key(&self.0).cmp(&O::key(&other.0))
+        compare_keys(O::key(&self.0), O::key(&other.0))
     }
 }
 

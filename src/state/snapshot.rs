@@ -185,7 +185,7 @@ impl State {
         }
     }
 
-    fn add(&mut self, section: SnapshotSection) -> Result<(), CodecError> {
+    fn add(&mut self, section: SnapshotSection, origin: SnapshotOrigin) -> Result<(), CodecError> {
         match section {
             SnapshotSection::Entries(entries) => entries.into_iter().try_for_each(|entry| {
                 let ascends = self.kv.entries.last_key().is_none_or(|last| *last < entry.key);
@@ -210,11 +210,11 @@ impl State {
             SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
             SnapshotSection::AclReplication(section) => in_order(Arc::make_mut(&mut self.acl).add_replication(section)),
             SnapshotSection::Autopilot(row) => in_order(self.autopilot.row.replace(row).is_none()),
-            SnapshotSection::Catalog(section) => in_order(catalog::add(self, section)),
+            SnapshotSection::Catalog(section) => in_order(catalog::add(self, section, origin)),
             SnapshotSection::Sessions(section) => in_order(sessions::add(self, section)),
             SnapshotSection::Queries(section) => in_order(queries::add(&mut self.queries, section)),
             SnapshotSection::Acl(section) => in_order(Arc::make_mut(&mut self.acl).add(section)),
-            SnapshotSection::CheckHistories(rows) => in_order(rows.into_iter().all(|row| self.histories.add(&self.checks, row))),
+            SnapshotSection::CheckHistories(rows) => in_order(self.histories.add(&self.checks, rows)),
             SnapshotSection::Marks { kv, kv_reaped } => {
                 (self.kv.index, self.kv.reaped) = (kv, kv_reaped);
                 Ok(())

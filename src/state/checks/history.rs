@@ -96,14 +96,15 @@ impl CheckHistories {
         batches(rows, move |(node, id, changes)| node.len() + id.len() + changes.iter().map(size).sum::<usize>())
     }
 
-    /// Loads a snapshot row. Returns whether it is in order and matches its check.
-    pub(in crate::state) fn add(&mut self, checks: &CheckTable, (node, id, mut changes): StoredHistory) -> bool {
-        let Some(check) = checks.at(&node, &id).filter(|check| fits(check, &changes)) else { return false };
-        let ascends = self.0.last().is_none_or(|last| HistoryRow::key(last) < key_of(check));
-        // Restore the sharing that existed before the snapshot.
-        changes.iter_mut().filter(|change| change.output == check.output).for_each(|change| change.output = check.output.clone());
-        self.put(&check.home, check, changes.into());
-        ascends
+    /// Loads snapshot rows. Returns whether they are in order and match their checks.
+    pub(in crate::state) fn add(&mut self, checks: &CheckTable, rows: Vec<StoredHistory>) -> bool {
+        let mut find = checks.rows.cursor();
+        rows.into_iter().all(|(node, id, mut changes)| {
+            let Some(check) = find((&node, &id, "")).filter(|check| fits(check, &changes)) else { return false };
+            // Restore the sharing that existed before the snapshot.
+            changes.iter_mut().filter(|change| change.output == check.output).for_each(|change| change.output = check.output.clone());
+            self.0.append(Arc::new(HistoryRow { home: check.home.clone(), id: check.id.clone(), changes: changes.into() }))
+        })
     }
 
     pub(in crate::state) fn check_invariants(&self, checks: &CheckTable) {

@@ -119,8 +119,18 @@ impl CheckTable {
         assert!(self.failing.iter().all(|row| self.rows.get(ById::key(row)) == Some(row)), "no failing check is left of one that is gone");
     }
 
-    pub(super) fn last(&self) -> Option<&Arc<Check>> {
-        self.rows.last()
+    /// All checks, by node, instance (none first) and ID.
+    pub(super) fn by_owner(&self) -> impl Iterator<Item = &Arc<Check>> {
+        self.by_owner.iter()
+    }
+
+    /// Loads a snapshot row. Returns whether it is in order.
+    pub(super) fn append(&mut self, row: Arc<Check>) -> bool {
+        if !row.status().is_passing() {
+            self.failing.put(row.clone());
+        }
+        self.by_owner.put(row.clone());
+        self.rows.append(row)
     }
 
     /// Inserts a row, replacing one with the same ID and owner. One with another owner must be removed first.

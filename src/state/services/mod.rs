@@ -15,7 +15,7 @@ use super::recent_changes::{ChangedPlace, RecentChanges};
 use super::removed_names::RemovedNames;
 use crate::model::{Index, Table, Topic, Touched};
 use imbl::OrdMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -209,8 +209,29 @@ impl Services {
         self.on(folded).map(|row| row.folded_name().clone()).collect()
     }
 
-    pub(super) fn last(&self) -> Option<&Arc<Service>> {
-        self.rows.last()
+    /// [`at`](Self::at) for instances that mostly follow each other.
+    pub(super) fn cursor<'a>(&'a self) -> impl FnMut(&str, &str) -> Option<&'a Arc<Service>> {
+        let mut find = self.rows.cursor();
+        move |folded, id| find((folded, id, ""))
+    }
+
+    /// Loads a snapshot row, and returns whether it is in order. It is found by its name only after
+    /// [`set_own`](Self::set_own) or [`index_by_name`](Self::index_by_name).
+    pub(super) fn append(&mut self, row: Arc<Service>) -> bool {
+        self.by_address.put(row.address(), place(&row));
+        self.count_in(row.folded_name());
+        self.rows.append(row)
+    }
+
+    /// Indexes all instances by name, with their checks. Inserting in that order keeps the tree's path in the CPU cache.
+    pub(super) fn index_by_name(&mut self, checks: &CheckTable) {
+        let mut checks = checks.by_owner().filter(|check| !check.service_id().is_empty()).peekable();
+        let mut named: BTreeMap<&str, Vec<IndexedInstance>> = BTreeMap::new();
+        for row in self.rows.iter() {
+            let own = std::iter::from_fn(|| checks.next_if(|check| check.home == row.home && check.service_id() == row.id()));
+            named.entry(row.folded_name()).or_default().push(IndexedInstance { row: row.clone(), own: own.cloned().collect() });
+        }
+        named.into_values().flatten().for_each(|instance| drop(self.by_name.put(instance)));
     }
 
     /// Inserts an instance, or replaces one with the same service name, and updates the counts. The caller updates the
@@ -224,13 +245,17 @@ impl Services {
             self.by_address.take(old.address(), place(&old));
         }
         self.by_address.put(row.address(), place(&row));
-        self.gone.returned(&name);
-        if known {
-            return;
+        if !known {
+            self.count_in(&name);
         }
-        match self.names.get_mut(&name) {
+    }
+
+    /// Counts a new instance of the lowercase `name`.
+    fn count_in(&mut self, name: &Arc<str>) {
+        self.gone.returned(name);
+        match self.names.get_mut(name) {
             Some(known) => known.instances += 1,
-            None => drop(self.names.insert(name, NameSummary { instances: 1, ..NameSummary::default() })),
+            None => drop(self.names.insert(name.clone(), NameSummary { instances: 1, ..NameSummary::default() })),
         }
     }
 

@@ -1,11 +1,11 @@
 //! The catalog's part of a snapshot.
 
-use super::batches;
+use super::{SnapshotOrigin, batches};
 use crate::model::{Index, NodeId, NodeName, ServiceSpec};
 use crate::state::State;
 use crate::state::checks::{Check, CheckSpec, OwnChecks};
 use crate::state::node_key::NodeKey;
-use crate::state::nodes::{Node, NodeSlot, NodeSpec};
+use crate::state::nodes::{Node, NodeSlot, NodeSpec, Nodes, folded};
 use crate::state::removed_names::RemovedNames;
 use crate::state::services::{NameSummary, Service};
 use crate::state::write_order::AcceptedWrites;
@@ -62,12 +62,12 @@ pub(super) fn sections(state: &State) -> impl Iterator<Item = CatalogSection> + 
 }
 
 /// Loads a section. Returns whether its rows are in order and their owners exist.
-pub(super) fn add(state: &mut State, section: CatalogSection) -> bool {
+pub(super) fn add(state: &mut State, section: CatalogSection, origin: SnapshotOrigin) -> bool {
     match section {
         CatalogSection::Nodes(rows) => rows.into_iter().all(|(node, services, checks)| add_node(state, node, services, checks)),
-        CatalogSection::Services(rows) => rows.into_iter().all(|row| add_service(state, row)),
+        CatalogSection::Services(rows) => add_services(state, rows, origin),
         CatalogSection::Names(names) => names.into_iter().all(|(name, marks)| add_name(state, &name, marks)),
-        CatalogSection::Checks(rows) => rows.into_iter().all(|row| add_check(state, row)),
+        CatalogSection::Checks(rows) => add_checks(state, rows, origin),
         CatalogSection::GoneNodes(names) => names.into_iter().all(|(index, name)| {
             let there = state.nodes.rows.contains_key(&name);
             state.nodes.gone.restore(name, index) && !there
@@ -103,18 +103,27 @@ fn add_node(state: &mut State, node: Arc<Node>, services: Index, checks: Index) 
     ascends && taken.is_none()
 }
 
-/// The key of a node, if it exists.
-fn home_of(state: &State, node: &NodeName) -> Option<Arc<NodeKey>> {
-    let folded = NodeKey::from(node.clone()).folded;
-    state.nodes.rows.get(&folded).map(|slot| slot.home.clone()).filter(|home| home.name == *node)
+/// Looks up the keys of nodes, once for a run of rows on the same node.
+fn homes(nodes: &Nodes) -> impl FnMut(&NodeName) -> Option<Arc<NodeKey>> {
+    let mut last: Option<&Arc<NodeKey>> = None;
+    move |node| {
+        let is_named = |home: &&Arc<NodeKey>| home.name == *node;
+        last = last.filter(is_named).or_else(|| nodes.rows.get(&*folded(node.as_str())).map(|slot| &slot.home).filter(is_named));
+        last.cloned()
+    }
 }
 
-fn add_service(state: &mut State, (node, spec, create_index, modify_index): CatalogRow<ServiceSpec>) -> bool {
-    let Some(home) = home_of(state, &node) else { return false };
-    let row = Arc::new(Service::pooled(&mut state.pools, home, &spec, create_index, modify_index));
-    let ascends = state.services.last().is_none_or(|last| (&last.home.folded, &last.id) < (&row.home.folded, &row.id));
-    state.services.put(row);
-    ascends
+fn add_services(state: &mut State, rows: Vec<CatalogRow<ServiceSpec>>, origin: SnapshotOrigin) -> bool {
+    let mut home_of = homes(&state.nodes);
+    rows.into_iter().all(|(node, spec, create_index, modify_index)| {
+        let Some(home) = home_of(&node) else { return false };
+        let row = Arc::new(Service::pooled(&mut state.pools, home, &spec, create_index, modify_index));
+        let ascends = state.services.append(row.clone());
+        if origin == SnapshotOrigin::Archive {
+            state.services.set_own(row.folded_node(), row.id(), OwnChecks::None);
+        }
+        ascends
+    })
 }
 
 fn add_name(state: &mut State, name: &str, [health, rows, checks]: [Index; 3]) -> bool {
@@ -124,17 +133,22 @@ fn add_name(state: &mut State, name: &str, [health, rows, checks]: [Index; 3]) -
     new && rows > 0
 }
 
-fn add_check(state: &mut State, (node, spec, create_index, modify_index): CatalogRow<CheckSpec>) -> bool {
-    let Some(home) = home_of(state, &node) else { return false };
-    let service = state.services.at(&home.folded, &spec.service_id).cloned().filter(|_| !spec.service_id.is_empty());
-    if service.is_none() && !spec.service_id.is_empty() {
-        return false;
+fn add_checks(state: &mut State, rows: Vec<CatalogRow<CheckSpec>>, origin: SnapshotOrigin) -> bool {
+    let (mut home_of, mut service_at, mut to_seat) = (homes(&state.nodes), state.services.cursor(), Vec::new());
+    for (node, spec, create_index, modify_index) in rows {
+        let Some(home) = home_of(&node) else { return false };
+        let service = if spec.service_id.is_empty() { None } else { service_at(&home.folded, &spec.service_id) };
+        let row = Arc::new(Check::pooled(&mut state.pools, home, &spec, service.map(Arc::as_ref), create_index, modify_index));
+        if service.is_none() || origin == SnapshotOrigin::Archive {
+            to_seat.push(row.clone());
+        }
+        if service.is_none() && !spec.service_id.is_empty() || !state.checks.append(row) {
+            return false;
+        }
     }
-    let row = Arc::new(Check::pooled(&mut state.pools, home, &spec, service.as_deref(), create_index, modify_index));
-    let ascends = state.checks.last().is_none_or(|last| (&last.home.folded, &last.id) < (&row.home.folded, &row.id));
-    state.checks.put(row.clone());
-    state.seat_checks(&row.home.folded, row.service_id());
-    ascends
+    drop((home_of, service_at));
+    to_seat.iter().for_each(|row| state.seat_checks(row.folded_node(), row.service_id()));
+    true
 }
 
 /// Estimated encoding overhead of a string.

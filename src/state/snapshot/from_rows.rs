@@ -2,7 +2,7 @@
 
 use super::catalog::CatalogSection;
 use super::sessions::{self, SessionSection};
-use super::{QuerySection, SnapshotSection, batches, framed};
+use super::{QuerySection, SnapshotOrigin, SnapshotSection, batches, framed};
 use crate::model::Index;
 use crate::state::acl::AclTables;
 use crate::state::nodes::{Node, fold};
@@ -26,7 +26,9 @@ pub(in crate::state) fn encode_rows(rows: StateRows, acl: AclTables) -> Result<V
     ];
     let catalog = catalog_sections(catalog, index).map(|section| ("nodes, services or checks", SnapshotSection::Catalog(section)));
     for (what, section) in catalog.into_iter().chain(others) {
-        state.add(section).map_err(|_| format!("two {what} have the same ID or name, or one belongs to a missing row"))?;
+        state
+            .add(section, SnapshotOrigin::Archive)
+            .map_err(|_| format!("two {what} have the same ID or name, or one belongs to a missing row"))?;
     }
     state.autopilot.row = autopilot;
     entries.iter().for_each(|entry| sessions::bind(&mut state, entry));

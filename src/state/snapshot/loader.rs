@@ -11,9 +11,10 @@ const MAX_SECTION_BYTES: usize = 256 << 20;
 /// The source of the bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::state) enum SnapshotOrigin {
-    /// This cluster's own snapshot.
+    /// This cluster's own snapshot. Its instances are indexed by name at the end, which is fastest.
     Own,
-    /// An archive, which may hold only tables and no cluster-specific state.
+    /// An archive, which may hold only tables and no cluster-specific state. It is indexed row by row, because a
+    /// restore must not stall the log with one long step.
     Archive,
 }
 
@@ -74,7 +75,7 @@ impl Loader {
                 {
                     return Err(malformed("an archive holds no history of its cluster"));
                 }
-                section => self.state.add(section)?,
+                section => self.state.add(section, self.origin)?,
             }
             self.read += 1;
             consumed += 4 + body.len();
@@ -84,9 +85,12 @@ impl Loader {
 
     /// Returns the state, or fails if it is incomplete.
     pub(in crate::state) fn finish(self) -> Result<State, CodecError> {
-        let Loader { mut state, rest, ended, .. } = self;
+        let Loader { origin, mut state, rest, ended, .. } = self;
         match ended && rest.is_empty() && state.is_whole() {
             true => {
+                if origin == SnapshotOrigin::Own {
+                    state.services.index_by_name(&state.checks);
+                }
                 state.kv.history.begin_at(state.last_change());
                 Ok(state)
             }
