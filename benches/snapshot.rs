@@ -1,12 +1,17 @@
-//! Cost of writing and verifying a snapshot archive (default: a million keys), and the overhead of history per write.
-//! `cargo bench --bench snapshot [keys]`.
+//! Cost of writing, verifying and importing a snapshot archive (default: a million keys), and the overhead of history
+//! per write. `cargo bench --bench snapshot [keys]`.
 
+use muster::logic::consul::{export, import_archive};
 use muster::model::{Key, Timestamp};
 use muster::runtime::{Runtime, tokio::Tokio};
-use muster::state::archive::{ArchiveReader, Meta, write};
+use muster::state::archive::{ArchiveReader, Meta, write, write_encoded};
 use muster::state::{Command, Condition, KvCommand, Stamped, State};
 use std::fs::File;
 use std::io::BufReader;
+
+/// As in the agent.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Bytes of a value.
 const VALUE: usize = 64;
@@ -23,11 +28,24 @@ fn main() {
         length = write(file, &state, Meta::new(keys, 1, 0)).expect("room on the disk").1;
     });
     println!("{:<40}{saved:>10.3} s, {} MB", format!("an archive of {keys} keys, written"), length >> 20);
+    let open = || ArchiveReader::open(BufReader::new(File::open(&path).expect("just written"))).expect("an archive");
     let read = seconds(|| {
-        let mut reader = ArchiveReader::open(BufReader::new(File::open(&path).expect("just written"))).expect("an archive");
+        let mut reader = open();
         while reader.piece(1 << 20).expect("whole").is_some() {}
     });
     println!("{:<40}{read:>10.3} s", "the same, checked");
+    // A restore reads Muster's archive twice: to check it, and to load it. Consul's is converted while it is checked.
+    let (mut own, mut imported) = (State::default(), State::default());
+    let loaded = read + seconds(|| own = open().load().expect("whole"));
+    println!("{:<40}{loaded:>10.3} s", "the same, checked and loaded");
+    let meta = Meta { format: String::new(), ..Meta::new(keys, 1, 0) };
+    write_encoded(File::create(&path).expect("a temporary file"), export(state.rows(), "dc1"), meta).expect("room on the disk");
+    let converted = seconds(|| {
+        let sections = import_archive(open()).expect("whole").rows.encode().expect("consistent rows");
+        imported = State::decode(&sections.concat()).expect("a state");
+    });
+    assert!(imported.rows().entries == own.rows().entries);
+    println!("{:<40}{converted:>10.3} s, {:.2} times as long", "the same from Consul's format", converted / loaded);
     std::fs::remove_file(&path).expect("it is ours");
 }
 

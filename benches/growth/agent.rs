@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Agent {
     pub process: Child,
     pub address: String,
-    folder: PathBuf,
+    pub folder: PathBuf,
 }
 
 /// An agent's resource usage and work counters since its start.
@@ -147,6 +147,18 @@ impl Drop for Agent {
     fn drop(&mut self) {
         let _ = (self.process.kill(), self.process.wait(), fs::remove_dir_all(&self.folder));
     }
+}
+
+/// `size` voters, of which the first is the leader.
+#[allow(dead_code, reason = "the growth tables have one server")]
+pub fn cluster(size: usize) -> Vec<Agent> {
+    let mut servers = vec![Agent::server()];
+    while servers.len() < size {
+        servers.push(Agent::start(&["-server", "-retry-join", &servers[0].address]));
+    }
+    let peers = || String::from_utf8_lossy(&servers[0].connect().get("/v1/operator/raft/configuration").body).into_owned();
+    wait_until("all servers vote", || peers().matches(r#""Voter":true"#).count() == size);
+    servers
 }
 
 /// Raises the open-file limit to the hard limit, and returns it.

@@ -1,0 +1,76 @@
+//! A closed-loop load generator on one thread, for Consul's API and for etcd's.
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Runtime};
+
+#[derive(Clone, Copy)]
+pub enum Target {
+    Http(SocketAddr),
+    Grpc(SocketAddr),
+}
+
+enum Client {
+    Http(BufReader<TcpStream>),
+    Grpc(h2::client::SendRequest<Bytes>),
+}
+
+/// Open connections, each with a key of its own.
+pub struct Load {
+    clients: Vec<Client>,
+    runtime: Runtime,
+}
+
+impl Load {
+    pub fn on(target: Target, connections: usize) -> Load {
+        let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+        Load { clients: runtime.block_on(join_all((0..connections).map(|_| Client::connect(target)))), runtime }
+    }
+
+    /// Writes `value`, or reads if it is empty. Returns the requests per second.
+    pub fn rate(&mut self, value: &str, length: Duration) -> f64 {
+        let start = Instant::now();
+        let clients = self.clients.iter_mut().enumerate().map(async |(number, client)| {
+            let (key, mut count) = (format!("key{number}"), 0.0);
+            while start.elapsed() < length {
+                client.call(&key, value).await;
+                count += 1.0;
+            }
+            count
+        });
+        self.runtime.block_on(join_all(clients)).iter().sum::<f64>() / start.elapsed().as_secs_f64()
+    }
+}
+
+impl Client {
+    async fn connect(target: Target) -> Client {
+        let (Target::Http(address) | Target::Grpc(address)) = target;
+        let stream = TcpStream::connect(address).await.expect("the server listens");
+        stream.set_nodelay(true).expect("an open socket");
+        if let Target::Http(_) = target {
+            return Client::Http(BufReader::new(stream));
+        }
+        let (channel, connection) = h2::client::handshake(stream).await.expect("HTTP/2");
+        tokio::spawn(connection);
+        Client::Grpc(channel)
+    }
+
+    async fn call(&mut self, key: &str, value: &str) {
+        let stream = match self {
+            Client::Grpc(channel) => return crate::etcd::call(channel, key, value).await,
+            Client::Http(stream) => stream,
+        };
+        let method = if value.is_empty() { "GET" } else { "PUT" };
+        let request = format!("{method} /v1/kv/{key} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{value}", value.len());
+        stream.write_all(request.as_bytes()).await.expect("the server takes it");
+        let mut head = String::with_capacity(512);
+        while stream.read_line(&mut head).await.expect("the server responds") > 2 {}
+        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+        let length = crate::agent::first_number(head.split_once("Content-Length:").expect("a length").1);
+        stream.read_exact(&mut vec![0; length as usize]).await.expect("a whole body");
+    }
+}
