@@ -2,6 +2,10 @@
 
 use std::process::ExitCode;
 
+/// glibc's allocator is slow on the fragmented heap of a large catalog.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     muster::cli::run(&args)

@@ -7,7 +7,7 @@ use crate::acl::Permission;
 use crate::api::ApiError;
 use crate::api::params::Params;
 use hyper::HeaderMap;
-use hyper::header::AUTHORIZATION;
+use hyper::header::{AUTHORIZATION, HeaderName};
 
 /// Which permission a route needs, and where that is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,11 +40,11 @@ pub(super) fn token<'a>(params: &'a Params<'_>, headers: &'a HeaderMap) -> Optio
 /// The token in the headers.
 pub(super) fn header_token(headers: &HeaderMap) -> Option<&str> {
     // A header that is not text is an unknown token, not a missing one.
-    let text = |name: &str| {
+    let text = |name: HeaderName| {
         headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}")).filter(|value| !value.is_empty())
     };
-    let bearer = || text(AUTHORIZATION.as_str())?.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    text("x-consul-token").or_else(|| Some(bearer()?.1.trim()))
+    let bearer = || text(AUTHORIZATION)?.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    text(const { HeaderName::from_static("x-consul-token") }).or_else(|| Some(bearer()?.1.trim()))
 }
 
 /// Rejects a request whose token lacks the permission that `guard` checks up front.

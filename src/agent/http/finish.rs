@@ -53,7 +53,7 @@ impl DateHeader {
 pub(super) fn add_headers(reply: &mut HttpReply, settings: &HttpSettings, policy: DefaultPolicy, date: HeaderValue) {
     let headers = reply.headers_mut();
     headers.insert(DATE, date);
-    headers.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
+    headers.insert(VARY, const { HeaderValue::from_static("Accept-Encoding") });
     headers.insert(DEFAULT_ACL_POLICY, HeaderValue::from_static(policy.as_str()));
     for (name, value) in &settings.live.load().response_headers {
         headers.insert(name.clone(), value.clone());

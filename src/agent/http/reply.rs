@@ -109,7 +109,7 @@ pub(super) fn mark_contact(mut reply: HttpReply, answered: &QueryAnswer) -> Http
 fn insert_contact(headers: &mut HeaderMap, answered: &QueryAnswer) {
     headers.insert(KNOWN_LEADER, HeaderValue::from_static(if answered.known_leader { "true" } else { "false" }));
     let millis = u64::try_from(answered.last_contact.as_millis()).unwrap_or(u64::MAX);
-    headers.insert(LAST_CONTACT, HeaderValue::from(millis));
+    headers.insert(LAST_CONTACT, if millis == 0 { const { HeaderValue::from_static("0") } } else { HeaderValue::from(millis) });
     // Consul's header has no value for the agent's cache.
     let is_cached = answered.origin != CacheStatus::Servers && matches!(answered.mode, ReadMode::Stale { .. });
     headers.insert(EFFECTIVE_CONSISTENCY, HeaderValue::from_static(word_of(answered.mode)));

@@ -20,7 +20,7 @@ use crate::state::timers::Timer;
 use crate::state::{Command, KvCommand, Reply as Outcome};
 use bytes::Bytes;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use std::sync::Arc;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
@@ -32,7 +32,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
 }
 
 async fn lookup<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let last_event = call.headers.get("last-event-id").and_then(|value| value.to_str().ok());
+    let last_event = call.headers.get(const { HeaderName::from_static("last-event-id") }).and_then(|value| value.to_str().ok());
     if let Some(asked) = HistoryRequest::parse(call.params, last_event)? {
         return Box::pin(history::answer::<R, B>(call, asked)).await;
     }

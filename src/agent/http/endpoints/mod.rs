@@ -52,7 +52,7 @@ use crate::api::read::{CacheControl, check_namespace, check_partition};
 use crate::logic::query::{Query, ReadOptions};
 use crate::model::{CheckStatus, Datacenter, Requester};
 use crate::runtime::{Runtime, sleep};
-use hyper::header::CACHE_CONTROL;
+use hyper::header::{CACHE_CONTROL, HeaderName};
 use hyper::{HeaderMap, StatusCode};
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -202,8 +202,8 @@ impl<B: Backend> RequestContext<'_, B> {
 
     fn check_namespace(&self) -> Result<(), ApiError> {
         let header = |name| self.headers.get(name).and_then(|value| value.to_str().ok());
-        check_namespace(self.params, header("x-consul-namespace"))?;
-        check_partition(self.params, header("x-consul-partition"))
+        check_namespace(self.params, header(const { HeaderName::from_static("x-consul-namespace") }))?;
+        check_partition(self.params, header(const { HeaderName::from_static("x-consul-partition") }))
     }
 
     /// The client's address: from the first forwarding proxy, or else the connection's.

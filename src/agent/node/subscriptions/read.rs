@@ -85,11 +85,12 @@ impl<R: Runtime> Subscriptions<R> {
 
     async fn read_servers(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         // `cached` refers to this agent's cache, which is not involved here.
-        let options = ReadOptions { cached: None, ..options.clone() };
-        let answered = self.router.within_rate()?.read(query, &options, None).await?;
+        let uncached = options.cached.map(|_| Box::new(ReadOptions { cached: None, ..options.clone() }));
+        let options = uncached.as_deref().unwrap_or(options);
+        let answered = self.router.within_rate()?.read(query, options, None).await?;
         // A view that is filled from now on must not be older than what this client has just seen.
         self.cache.saw(answered.answer.marks.index);
-        let query_backend = self.query_backend(query, &options);
+        let query_backend = self.query_backend(query, options);
         Ok(shown(answered, CacheStatus::Servers, query_backend))
     }
 
