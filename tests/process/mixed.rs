@@ -59,6 +59,10 @@ fn restart(cluster: &mut Cluster, server: usize, program: Option<&Path>, load: &
     eventually("writes go on", LONG, || load.acknowledged() >= before + ENOUGH, || cluster.said());
     let mark = format!("{before}");
     eventually("a mark is written", LONG, || cluster.client.put("mark", &mark), || cluster.said());
+    // Whichever release leads, a server that answers at all has the mark.
+    for read in cluster.servers.iter().filter_map(|server| server.value("mark")) {
+        assert_eq!(read, mark, "{}", cluster.said());
+    }
     let restarted = &cluster.servers[server];
     let holds = || restarted.get("/v1/kv/mark?raw&stale").is_some_and(|answer| answer.body == mark.as_bytes());
     eventually("the restarted server follows", LONG, holds, || cluster.said());

@@ -47,7 +47,7 @@ pub const PLACES: &[(&str, &str)] = &[
 pub const RUNS: (&[&str], Range<u64>) = (&["catalog", "changes", "locks", "chaos", "everything"], 0..250);
 
 /// With this point a follower may apply an entry before its leader. K3 and K6 date an entry by the first server that
-/// applies it, so only the scenario `everything`, whose laws go by the leader, enables it.
+/// applies it, so only `everything`, whose laws go by the leader, and `follower-reads` enable it.
 pub const LATE_APPLY: &str = "late-apply";
 
 /// The buggify points of a seed: each is enabled in one run of four.

@@ -11,6 +11,7 @@ pub mod disks;
 pub mod etcd;
 pub mod everything;
 pub mod federation;
+pub mod follower_reads;
 pub mod fresh_proof;
 pub mod gossip_scale;
 pub mod hello;
@@ -114,6 +115,8 @@ pub const ALL: &[Scenario] = &[
         .about("servers differ in raft_multiplier and the leader is partitioned: its lease must not outlast what followers granted"),
     with_script("fresh-proof", |_| Box::pin(fresh_proof::fresh_proof()))
         .about("concurrent consistent reads over slow links: each must wait for a round trip that began after it"),
+    with_script("follower-reads", |_| Box::pin(async { second_leaders(&follower_reads::follower_reads().await) }))
+        .about("every server is read while a key changes, entries are applied late and a server is cut off: reads must be linearizable"),
     with_script("suspended", |_| Box::pin(suspended()))
         .about("a leader's host is suspended until another is elected: on resume its lease must have expired"),
     with_script("comeback", |_| Box::pin(catalog::comeback()))

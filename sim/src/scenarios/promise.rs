@@ -24,7 +24,7 @@ const LEADER_WITHIN: Duration = Duration::from_secs(20);
 const DEAF: Duration = Duration::from_millis(900);
 /// How long both leaders are watched: longer than any lease.
 const WATCHED: Duration = Duration::from_millis(1_500);
-const KEY: &str = "promise";
+pub(super) const KEY: &str = "promise";
 pub(super) const READER: HostId = HostId(101);
 pub(super) const WRITER: HostId = HostId(102);
 
@@ -139,6 +139,6 @@ pub(super) async fn write(rival: HostId, recorder: HistoryRecorder, round: u32, 
     }
 }
 
-fn kv_client(client: u32, to: HostId, recorder: &HistoryRecorder, timeout: Duration) -> KvClient {
+pub(super) fn kv_client(client: u32, to: HostId, recorder: &HistoryRecorder, timeout: Duration) -> KvClient {
     KvClient { client, connection: Connection::new(to), recorder: recorder.clone(), timeout }
 }

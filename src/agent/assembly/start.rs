@@ -38,7 +38,7 @@ use crate::logic::watches::check_filters;
 use crate::model::simulation::if_planted;
 use crate::model::{NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::raft::{Consistency, self, Raft, RpcPeers};
+use crate::raft::{self, Consistency, Raft, RpcPeers};
 use crate::rpc;
 use crate::runtime::{Disk, Runtime};
 use crate::tls::AgentTls;

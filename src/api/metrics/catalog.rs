@@ -132,6 +132,7 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
     ("rpc.client.abandoned", Counter, "", "RPCs that this agent abandoned before the response arrived."),
     ("rpc.consistentRead", Summary, "", "Time the leader took to confirm its leadership for a ?consistent read."),
     ("rpc.cross-dc", Counter, "", "RPCs that this agent sent to another datacenter."),
+    ("rpc.follower_reads", Counter, "", "Default and consistent reads that this server served as a follower, without forwarding."),
     ("rpc.queries_blocking", Gauge, "", "Blocking queries waiting on this server."),
     ("rpc.query", Counter, "", "Read queries that this server received, blocking or not."),
     ("rpc.request", Counter, "", "RPCs that this server received, excluding Raft's."),

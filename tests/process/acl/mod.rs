@@ -4,6 +4,7 @@ mod agents;
 mod auto_encrypt;
 mod commands;
 mod consul_samples;
+mod follower_reads;
 mod health_history;
 mod hiding;
 mod locks;

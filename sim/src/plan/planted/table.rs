@@ -13,6 +13,12 @@ pub const ALL: &[Planted] = &[
     planted("unrevoked-proof", "chaos", &["K2-real-time-order", "K1-linearizable"], 0)
         .only(&[Transfer])
         .about("a leader that transferred leadership or voted for another keeps serving default reads on its old lease"),
+    planted("early-follower-read", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+        .about("a follower answers before it has applied the read index"),
+    planted("shared-read-index", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+        .about("a follower uses a read index for reads that arrived after it was requested"),
+    planted("leader-behind-follower", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+        .about("a leader answers without an entry that a follower has already applied and shown"),
     planted("lying-fsync", "chaos", &["R6-durable-quorum"], 30)
         .about("`fsync` returns without persisting, so a power loss erases a server's state and identity"),
     planted(

@@ -72,6 +72,7 @@ impl<R: Runtime> Router<R> {
                     if !self.has_caught_up(consistency_of(options.mode)).await {
                         continue;
                     }
+                    self.meters().count(AgentCount::FollowerRead);
                     self.read_current(raft, raft.view(), ViewProof::OfFollower, query, options).await
                 }
                 (ReadSource::Leader | ReadSource::AnyServer | ReadSource::OwnState { .. }, _) => match self.route_to_leader(relay)? {
@@ -200,7 +201,14 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Answers from a view that is proven to be current.
-    async fn read_current(&self, raft: &Raft<R>, view: Arc<View>, proof: ViewProof, query: &Query, options: &ReadOptions) -> AttemptEnd<Answered> {
+    async fn read_current(
+        &self,
+        raft: &Raft<R>,
+        view: Arc<View>,
+        proof: ViewProof,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> AttemptEnd<Answered> {
         // A follower may have just applied the start of a migration.
         if is_consuls(query, &view) {
             return AttemptEnd::Again;
