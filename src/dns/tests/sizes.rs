@@ -38,6 +38,22 @@ fn no_more_than_eight_are_ever_sent_plainly_and_at_least_one() {
 }
 
 #[test]
+fn three_addresses_are_found_among_many_failing_and_repeated_ones() {
+    let mut world = fleet(2);
+    for number in 0..60 {
+        let (address, status) = [("10.9.9.9", "passing"), ("10.8.8.8", "critical"), ("fd00::1", "passing")][number % 3];
+        world.node(&format!("more-{number}"), address, &[]);
+        world.service(&format!("more-{number}"), super::world::web(80), &[status]);
+    }
+    world.settings.enable_truncate = true;
+    for _ in 0..20 {
+        let response = world.ask("web.service.consul", RecordType::A);
+        let count = |part: &str| response.answers().iter().filter(|answer| answer.contains(part)).count();
+        assert_eq!((["", "10.9.9.9", "10.8.8.8"].map(count), response.is_truncated()), ([3, 1, 0], false));
+    }
+}
+
+#[test]
 fn every_instance_has_its_turn_among_the_three() {
     let mut world = fleet(6);
     let seen: BTreeSet<String> = (0..60).flat_map(|_| world.ask(WEB, RecordType::A).answers()).collect();
