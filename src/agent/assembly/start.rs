@@ -236,12 +236,7 @@ impl<R: Runtime> Agent<R> {
                 self.keep(async move { router.follow_the_leader().await });
             }
             Some(raft) => {
-                for consistency in [Consistency::Default, Consistency::Consistent] {
-                    let (router, raft) = (router.clone(), raft.clone());
-                    self.keep(async move { router.serve_follower_reads(&raft, consistency).await });
-                }
-                let (log, status) = (raft.clone(), self.0.status.clone());
-                self.keep(async move { router.keep_detour(&log, &status).await });
+                self.start_routing(raft);
                 self.keep(async move { subscriptions.drop_idle_subscriptions().await });
                 let bootstrap = self.0.bootstrap.clone();
                 self.keep(async move { bootstrap.form_cluster().await });
@@ -269,6 +264,17 @@ impl<R: Runtime> Agent<R> {
             self.keep(async move { agent.retry_join(PoolKind::Lan).await });
         }
         Ok(())
+    }
+
+    /// Starts a server's tasks for follower reads and detours.
+    fn start_routing(&self, raft: &Raft<R>) {
+        let router = self.0.router.clone();
+        for consistency in [Consistency::Default, Consistency::Consistent] {
+            let (router, raft) = (router.clone(), raft.clone());
+            self.keep(async move { router.serve_follower_reads(&raft, consistency).await });
+        }
+        let (log, status) = (raft.clone(), self.0.status.clone());
+        self.keep(async move { router.keep_detour(&log, &status).await });
     }
 
     fn container_registrar(&self) -> ContainerRegistrar<LocalRegistry<R>> {

@@ -223,7 +223,7 @@ impl Services {
         self.rows.append(row)
     }
 
-    /// Indexes all instances by name, with their checks. Inserting in that order keeps the tree's path in the CPU cache.
+    /// Indexes all instances by name, with their checks. Inserting in that order keeps the tree's path cached.
     pub(super) fn index_by_name(&mut self, checks: &CheckTable) {
         let mut checks = checks.by_owner().filter(|check| !check.service_id().is_empty()).peekable();
         let mut named: BTreeMap<&str, Vec<IndexedInstance>> = BTreeMap::new();

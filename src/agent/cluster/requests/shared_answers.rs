@@ -1,6 +1,6 @@
 //! Large answers are built once for identical queries, and sent once to each agent.
 //!
-//! Example: 200 clients of a client agent watch a service of 10,000 instances. Each query goes to a server separately, so
+//! Example: 200 clients of an agent watch a service of 10,000 instances. Each query goes to a server separately, so
 //! each is linearizable. When an instance changes, the server builds the list once and answers all 200 with the ID of
 //! an *offer*. The agent fetches that offer once.
 
