@@ -1,7 +1,8 @@
-//! `doctor` and `explain` name each drawn fault while it lasts, and report nothing once it has ended.
+//! `doctor`, `explain` and the web UI name each drawn fault while it lasts, and report nothing once it has ended.
 
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::script::{configure, eventually, insist, plan, request};
+use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use crate::world::runtime::KernelWait;
@@ -29,6 +30,7 @@ async fn simulate() -> Result<u64, String> {
     let plan = plan(&SERVERS, &[ASKED, WORKER], &[]);
     // A removed server is another fault than an unreachable one.
     SERVERS.into_iter().for_each(|host| configure(host, "autopilot", json!({"cleanup_dead_servers": false})));
+    configure(ASKED, "ui_config", json!({"enabled": true}));
     let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan), Prng::new(plan.seed, "diagnosis", 0));
     let service = json!({"Name": "web", "Port": 80, "Tags": ["blue"], "Check": {"CheckID": "up", "TTL": "24h", "Status": "passing"}});
     insist(WORKER, Method::PUT, "/v1/agent/service/register", &service).await?;
@@ -66,6 +68,15 @@ async fn finds(subject: &str, expected: Option<(&str, &str)>) -> Result<(), Stri
         if is_right { Ok(()) } else { Err(format!("{subject} should show {expected:?}, and shows {diagnosis}")) }
     })
     .await
+}
+
+/// Checks whether a page of the web UI has `text`. Its reads are linearizable, so there is no retry.
+async fn page_has(page: &str, text: &str, expected: bool) -> Result<(), String> {
+    let reply = Connection::new(ASKED).ask(Method::GET, &format!("/ui/dc1/{page}"), Default::default(), TIMEOUT).await;
+    match reply.map(|reply| (reply.status, String::from_utf8_lossy(&reply.body).contains(text))) {
+        Ok((200, found)) if found == expected => Ok(()),
+        other => Err(format!("the page {page} should have {text:?}: {expected}; its status and whether it has: {other:?}")),
+    }
 }
 
 async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
@@ -112,6 +123,17 @@ async fn strike_instance(rng: &mut Prng) -> Result<(), String> {
     for subject in ["service/web".to_owned(), format!("node/{WORKER}")] {
         finds(&subject, Some((code, "(drawn)"))).await?;
     }
+    for (page, text, expected) in [
+        ("services?filter=tag:blue", "services/web", true),
+        ("services?status=passing", "services/web", false),
+        ("services/web/instances", "drawn", true),
+        (&format!("services/web/instances/{WORKER}/web"), "drawn", true),
+        (&format!("nodes/{WORKER}"), "drawn", true),
+        (&format!("nodes?filter={ASKED}"), &format!("nodes/{WORKER}"), false),
+        ("overview", "3 of 3 servers", true),
+    ] {
+        page_has(page, text, expected).await?;
+    }
     for name in ["web.service.consul", "blue.web.service.consul", "red.web.service.consul", "db.service.consul", "web.query.consul"] {
         // DNS may be stale for a moment.
         eventually(Duration::from_secs(10), async || {
@@ -139,6 +161,9 @@ async fn strike_lock() -> Result<(), String> {
         }
     };
     acquire().await?;
+    for page in ["locks", "kv", "kv?filter=jo"] {
+        page_has(page, "kv/job", true).await?;
+    }
     KernelWait::after(Duration::from_secs(30)).await;
     finds("lock/job", Some(("lock-delay", ""))).await?;
     finds("lock/job", None).await?;
