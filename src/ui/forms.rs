@@ -149,7 +149,7 @@ pub(super) fn unsent(visit: &Visit<'_>) -> Markup {
     html! { form #form.card.dialog method="post" data-final {
         p { "This is what you entered." }
         @for name in names.filter(|name| !name.eq_ignore_ascii_case("token")) { @if let Some(value) = posted.value(name) {
-            @if name == "cas" { input type="hidden" name=(name) value=(value); }
+            @if matches!(name, "cas" | "flags" | "ttl") { input type="hidden" name=(name) value=(value); }
             @else { label.field { (text(name)) textarea name=(name) rows=(value.lines().count().min(24)) { "\n" (value) } } }
         } }
         .actions { button.primary { "Try again" } }

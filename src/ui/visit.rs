@@ -144,6 +144,7 @@ impl UiSource {
             UiSource::Releases => paths(&["agent/members"], b""),
             UiSource::Query(Query::KvGet { key } | Query::KvHistory { key }) => paths(&["kv/"], key),
             UiSource::Query(Query::Browse(browse)) => match (&browse.subject, browse.subject.key_prefix()) {
+                (BrowseSubject::Locks(_), _) => paths(&["kv/", "session/info/"], b""),
                 (_, Some(prefix)) => paths(&["kv/"], &prefix),
                 (BrowseSubject::Services | BrowseSubject::ServiceLike(_), _) => paths(&["catalog/services", "health/state/any"], b""),
                 (BrowseSubject::InstancesOf(service), _) => paths(&["health/service/"], service.as_bytes()),

@@ -46,6 +46,7 @@ mod stored;
 mod trust;
 mod views;
 mod waiting;
+mod web_forms;
 mod whole_commands;
 
 use crate::http::{self, Answer, Request};

@@ -1,7 +1,7 @@
 //! The editor of a key. Every save is a compare-and-set, so repeating one is safe.
 
 use super::history::{bytes, difference, versions};
-use super::{cas_of, entry, lossy, put, value};
+use super::{attributes, cas_of, entry, lossy, put, value};
 use crate::acl::Resource;
 use crate::api::path::is_printable;
 use crate::model::{Key, json_fault, sha256};
@@ -56,6 +56,14 @@ fn digest(value: &[u8]) -> String {
     BASE64_STANDARD.encode(&sha256(value)[..12])
 }
 
+/// The form carries them, because the key may be deleted or expire while it is edited.
+fn kept_attributes(visit: &Visit<'_>, current: Option<&Entry>) -> [String; 2] {
+    match (current, visit.posted("flags")) {
+        (None, Some(flags)) => [flags, visit.posted("ttl").unwrap_or_default()].map(str::to_owned),
+        _ => attributes(current),
+    }
+}
+
 fn save(visit: &Visit<'_>, key: &Key, cas: &str, current: Option<&Entry>) -> Shown<Option<FailedSave>> {
     let (Some(format), Some(text)) = (visit.posted("format"), visit.posted("value")) else { return Ok(None) };
     let rejected = |field, text: &str| Ok(Some(FailedSave::Rejected(FormFault::new(field, text))));
@@ -66,7 +74,7 @@ fn save(visit: &Visit<'_>, key: &Key, cas: &str, current: Option<&Entry>) -> Sho
         Ok(value) => value,
         Err(fault) => return rejected("value", &fault),
     };
-    match settled(visit.api(put(key, &value, cas, current)))? {
+    match settled(visit.api(put(key, &value, cas, &kept_attributes(visit, current))))? {
         Ok(Value::Bool(true)) => redirect(visit.key_href(key) + "?done=saved"),
         Ok(_) => Ok(Some(FailedSave::Conflict(value))),
         Err(error) if forms::is_unknown(&error) => Ok(Some(FailedSave::Unknown(digest(&value)))),
@@ -146,6 +154,7 @@ pub(super) fn edit(visit: &Visit<'_>, key: &Key) -> Shown {
     }
     form.needs(Resource::Key.write(), key);
     form.hidden("cas", &cas);
+    ["flags", "ttl"].into_iter().zip(kept_attributes(visit, current)).for_each(|(name, value)| form.hidden(name, &value));
     value_fields(&mut form, current);
     let news = html! {
         @if !sent.is_empty() { (look_up(visit, key, &cas, &sent)?) }

@@ -1,6 +1,6 @@
 //! The versions of a key, their differences, and rollback.
 
-use super::{cas_of, entry, lossy, put};
+use super::{attributes, cas_of, entry, lossy, put};
 use crate::acl::Resource;
 use crate::api::ApiError;
 use crate::logic::query::{Query, Rows};
@@ -14,6 +14,7 @@ use similar::{Algorithm, ChangeTag};
 
 /// Myers' algorithm is quadratic at worst, so only this many lines from the first difference on are compared.
 const MAX_COMPARED_LINES: usize = 2_000;
+const MAX_PIECE_BYTES: usize = 1_000;
 /// Unchanged lines around a change.
 const CONTEXT: usize = 3;
 
@@ -99,15 +100,31 @@ pub(super) fn rollback(visit: &Visit<'_>, key: &Key) -> Shown {
     let Some(wanted) = chosen(visit, &versions, "to")?.and_then(|version| version.entry) else {
         return Err(Diversion::Failed(ApiError::bad_request("The parameter to= must name a version that has a value.")));
     };
-    let call = put(key, &wanted.value, visit.posted("cas").unwrap_or_default(), Some(wanted));
+    let (is_locked, mut restored) = (current.and_then(Entry::session).is_some(), attributes(Some(wanted)));
+    // When the key expired, its holder would lose the lock.
+    if is_locked {
+        restored[1].clear();
+    }
+    let call = put(key, &wanted.value, visit.posted("cas").unwrap_or_default(), &restored);
     let mut form = forms::submit(visit, call, &visit.here(), "saved")?;
     form.needs(Resource::Key.write(), key);
     form.hidden("cas", &cas_of(current));
     let consequences = html! {
-        p { "The value, flags and TTL of version " (wanted.modify_index) " are written as a new version." }
+        p { "The value and flags of version " (wanted.modify_index) " are written as a new version." }
+        @if is_locked { p { "The key is locked. Its holder keeps the lock, and the key gets no TTL." } }
+        @if !restored[1].is_empty() { p { b { "It will expire after " (restored[1]) "." } } }
         (difference(bytes(current), &wanted.value))
     };
     Ok(forms::confirmation(format!("Roll back {}?", lossy(key)), consequences, form, "primary", "Roll back"))
+}
+
+/// The lines with their numbers. A long one, such as minified JSON, comes in several pieces.
+fn pieces(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    (1..).zip(text.split('\n').filter(|_| !text.is_empty())).flat_map(|(number, line)| {
+        let end = |rest: &str| rest.floor_char_boundary(MAX_PIECE_BYTES);
+        let rests = std::iter::successors(Some(line), move |rest| Some(&rest[end(rest)..]).filter(|rest| !rest.is_empty()));
+        rests.map(move |rest| (number, &rest[..end(rest)]))
+    })
 }
 
 /// A unified diff by lines.
@@ -118,15 +135,14 @@ pub(super) fn difference(old: &[u8], new: &[u8]) -> Markup {
     let (Ok(old), Ok(new)) = (str::from_utf8(old), str::from_utf8(new)) else {
         return html! { p.muted { "The binary values differ: " (size(old.len() as u64)) " and " (size(new.len() as u64)) "." } };
     };
-    let start = old.split('\n').zip(new.split('\n')).take_while(|(old, new)| old == new).count().saturating_sub(CONTEXT);
-    let [old, new] =
-        [old, new].map(|text| Vec::from_iter(text.split('\n').filter(|_| !text.is_empty()).skip(start).take(MAX_COMPARED_LINES)));
+    let start = pieces(old).zip(pieces(new)).take_while(|(old, new)| old == new).count().saturating_sub(CONTEXT);
+    let [(_, old), (numbers, new)]: [(Vec<_>, Vec<_>); 2] =
+        [old, new].map(|text| pieces(text).skip(start).take(MAX_COMPARED_LINES).unzip());
     let mut lines = Vec::new();
     for group in similar::group_diff_ops(similar::capture_diff_slices(Algorithm::Myers, &old, &new), CONTEXT) {
-        lines.extend(group.first().map(|first| html! { small { "Line " (start + first.new_range().start + 1) } }));
+        lines.extend(group.first().map(|first| html! { small { "Line " (numbers.get(first.new_range().start).unwrap_or(&1)) } }));
         for change in group.iter().flat_map(|operation| operation.iter_changes(&old, &new)) {
-            let (line, end) = (change.value(), change.value().floor_char_boundary(4_000));
-            let line = readable(&line[..end]) + if end < line.len() { "…" } else { "" };
+            let line = readable(change.value());
             lines.push(match change.tag() {
                 ChangeTag::Equal => html! { span { (line) } },
                 ChangeTag::Delete => html! { del { (line) } },

@@ -79,10 +79,14 @@ fn call(method: &'static str, key: &[u8]) -> UiCall {
 }
 
 /// Writes `value` if the key is still at `cas`, with the flags and the TTL of `like`.
-fn put(key: &[u8], value: &[u8], cas: &str, like: Option<&Entry>) -> UiCall {
-    let put = UiCall { body: value.to_vec(), ..call("PUT", key) };
-    let put = put.with("cas", cas).with("flags", &like.map_or(0, |entry| entry.flags).to_string());
-    like.and_then(Entry::ttl).into_iter().fold(put, |put, ttl| put.with("ttl", &duration::format(ttl)))
+fn put(key: &[u8], value: &[u8], cas: &str, [flags, ttl]: &[String; 2]) -> UiCall {
+    let put = UiCall { body: value.to_vec(), ..call("PUT", key) }.with("cas", cas).with("flags", flags);
+    if ttl.is_empty() { put } else { put.with("ttl", ttl) }
+}
+
+/// The flags and the TTL, which is empty if there is none.
+fn attributes(entry: Option<&Entry>) -> [String; 2] {
+    [entry.map_or(0, |entry| entry.flags).to_string(), entry.and_then(Entry::ttl).map(duration::format).unwrap_or_default()]
 }
 
 fn cas_of(entry: Option<&Entry>) -> String {
@@ -229,7 +233,10 @@ fn lock(visit: &Visit<'_>, entry: &Entry, verb: &str) -> Shown {
     if verb == "lock" {
         form.blame("session");
         form.field(FormControl::Line, "session", "Session", "The ID of the session that will hold the lock.", "");
-        let consequences = html! { p { "No other session can lock it until it is released or the session ends." } };
+        let consequences = html! {
+            p { "No other session can lock it until it is released or the session ends." }
+            @if let Some(ttl) = entry.ttl() { p { b { "Its TTL of " (duration::format(ttl)) " is removed: it will no longer expire." } } }
+        };
         return Ok(forms::confirmation(format!("Lock {key}?"), consequences, form, "primary", "Lock"));
     }
     let consequences = html! { p { @match held {

@@ -104,6 +104,7 @@ impl ObjectField {
                 use base64::prelude::{BASE64_STANDARD, Engine};
                 String::from_utf8_lossy(&BASE64_STANDARD.decode(string(value)).unwrap_or_default()).into_owned()
             }
+            (MemberType::List, value) if items(value).iter().any(|item| string(item).contains([',', '['])) => value.to_string(),
             (_, Value::Array(list)) => list.iter().map(|item| self.item_text(item)).collect::<Vec<_>>().join(", "),
             (_, value) => string(value).to_owned(),
         }
@@ -112,7 +113,9 @@ impl ObjectField {
     /// Stores what was typed. What the text cannot express, such as the datacenters of an identity, is kept.
     pub fn store(&self, object: &mut Value, typed: &str) -> Result<(), String> {
         let typed = typed.replace("\r\n", "\n");
-        if typed == self.text(object) {
+        // A browser removes the line ends in an input, and normalises those in a text area.
+        let line_end = if self.control() == FormControl::Lines { "\n" } else { "" };
+        if typed == self.text(object).replace("\r\n", "\n").replace(['\r', '\n'], line_end) {
             return Ok(());
         }
         let item = |name: &str| {
@@ -128,6 +131,10 @@ impl ObjectField {
             MemberType::Json => {
                 serde_json::from_str(&typed).map_err(|error| format!("This is not JSON: {}.", json_fault(&typed, &error)))?
             }
+            MemberType::Hidden if typed == "-" => Value::Null,
+            MemberType::List if typed.starts_with('[') => serde_json::from_str::<Vec<String>>(&typed)
+                .map_err(|_| "A list that begins with [ must be a JSON array of strings.")?
+                .into(),
             MemberType::Flag => true.into(),
             MemberType::Number => typed.trim().parse::<u32>().map_err(|_| "This must be a whole number, 0 or more.")?.into(),
             MemberType::List | MemberType::Named(_) | MemberType::NodeIdentities => {
@@ -153,8 +160,29 @@ impl ObjectField {
             (MemberType::Time, _) => Timestamp::parse_rfc3339(&plain).map(time).unwrap_or_default(),
             (MemberType::Code | MemberType::Json, _) => block(&plain, 24_000),
             (MemberType::Payload, _) => html! { samp { (crate::ui::widgets::prose(&plain)) } },
+            (MemberType::List, _) => tags(&mut items(value).iter().map(string), 50),
             _ if value.is_array() => tags(&mut plain.split(", "), 50),
             _ => text(&plain),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_keeps_the_line_ends_and_commas_that_its_control_cannot_hold() {
+        assert_eq!(field("A", "", MemberType::List, "").text(&json!({"A": ["a,b"]})), r#"["a,b"]"#);
+        for (kind, stored, typed, expected) in [
+            (MemberType::Line, json!("a\nb"), "ab", json!("a\nb")),
+            (MemberType::Code, json!("a\r\nb"), "a\r\nb", json!("a\r\nb")),
+            (MemberType::List, json!(["a,b"]), r#"["a,b", "c"]"#, json!(["a,b", "c"])),
+            (MemberType::Hidden, json!("secret"), "-", Value::Null),
+        ] {
+            let mut object = json!({"A": stored});
+            field("A", "", kind, "").store(&mut object, typed).expect("valid");
+            assert_eq!(object["A"], expected);
         }
     }
 }

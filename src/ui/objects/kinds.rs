@@ -79,7 +79,9 @@ pub(super) static KINDS: [ObjectKind; 8] = [
             field("Template.Type", "Template", Choice(&["", "name_prefix_match"]), "").rare(),
             field("Template.Regexp", "Template regexp", Line, "").blamed_for("regexp").rare(),
             field("Session", "Session", Line, "The query is deleted when this session ends.").blamed_for("session").rare(),
-            field("Token", "Token", Hidden, "The query runs with it. Empty keeps the stored one.").blamed_for("bad token").rare(),
+            field("Token", "Token", Hidden, "The query runs with it. Empty keeps the stored one, which needs acl:write; - removes it.")
+                .blamed_for("bad token")
+                .rare(),
         ],
     },
     ObjectKind {
