@@ -9,7 +9,8 @@ use std::thread;
 /// A default-deny leader, and two followers of which only the first has ACLs enabled.
 fn three(site: &Site) -> [Agent; 3] {
     // A loaded host must not bring about an election.
-    let (join, slow) = (format!("-retry-join={}", site.address(1)), "-hcl=performance { raft_multiplier = 10 }");
+    let slow = r#"-hcl=performance { raft_multiplier = 10 } telemetry { prometheus_retention_time = "1m" }"#;
+    let join = format!("-retry-join={}", site.address(1));
     let leader = server(site, &[slow]);
     let [follower, open] = [site.agent(2, &["-server", &join, slow, CLOSED]), site.agent(3, &["-server", &join, slow])].map(Agent::started);
     let voters = || leader.must(ROOT, "GET /v1/operator/raft/configuration", &Value::Null).to_string().matches(r#""Voter":true"#).count();
