@@ -9,6 +9,10 @@ fn every_command_refuses_a_wrong_flag_and_a_missing_argument() {
     let fake = Fake::default();
     for command in commands() {
         let name = command.name;
+        let refusal = |report: &crate::cli::report::Report| {
+            assert!(report.code == if name == "doctor" { 3 } else { 1 } && report.out.is_empty(), "{name}: {report:?}");
+            report.err.trim_end().to_owned()
+        };
         let message = refusal(&fake.line(&format!("{name} -no-such-flag")));
         assert_eq!(message, format!("flag provided but not defined: -no-such-flag\n'muster {name} -help' lists its flags"));
         for flag in (command.flags)() {
