@@ -9,10 +9,11 @@ const OF_NO_ROWS: [&str; 2] = ["/v1/coordinate/datacenters", "/v1/acl/replicatio
 const PARAMETERS: [&str; 8] =
     ["", "stale", "cached", "node-meta=pin:7", "filter=ServiceMeta.pin==7", "filter=Meta.pin==7", "tag=hidden&near=db", "recurse&passing"];
 
-/// A transaction's response includes the Raft index.
+/// A transaction's response includes the Raft index, and an explanation the current time.
 fn without_index(body: &[u8]) -> String {
     let Ok(Value::Object(mut fields)) = serde_json::from_slice(body) else { return text(body) };
     fields.remove("Index");
+    fields.remove("Time");
     json!(fields).to_string()
 }
 
