@@ -30,6 +30,8 @@ fn a_keys_flags_and_ttl_survive_a_conflict_and_a_rollback_never_ends_a_lock() {
     let site = Site::new("ui-keys");
     let agent = serving(&site);
     let entry = || agent.must("", "GET /v1/kv/k", &Value::Null)[0].take();
+    submit(&agent, "kv/create", &page(&agent, "kv/create"), "name=k&format=Text&value=new");
+    assert_eq!(agent.value("k").as_deref(), Some("new"));
     assert!(agent.put("k?flags=42&ttl=1h", "one"));
     let (edit, typed) = ("kv/k/edit?do=edit", format!("format=Text&value={}OLD", "x".repeat(9_000)));
     let editor = page(&agent, edit);

@@ -58,7 +58,7 @@ fn digest(value: &[u8]) -> String {
 
 /// The form carries them, because the key may be deleted or expire while it is edited.
 fn kept_attributes(visit: &Visit<'_>, current: Option<&Entry>) -> [String; 2] {
-    match (current, visit.posted("flags")) {
+    match (current, visit.posted("flags").filter(|flags| !flags.is_empty())) {
         (None, Some(flags)) => [flags, visit.posted("ttl").unwrap_or_default()].map(str::to_owned),
         _ => attributes(current),
     }
