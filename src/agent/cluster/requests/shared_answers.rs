@@ -140,7 +140,7 @@ impl<R: Runtime> Router<R> {
         let shared = self.shared.inline.once::<R, _>(key, async { build().map(|answer| (answer, extent.rows * ROW_BYTES)) });
         // Another thread may be building it.
         let answer = shared.now_or_never().unwrap_or_else(build);
-        debug_assert_eq!(answer, build(), "it is as if made anew");
+        debug_assert_eq!(answer, build(), "a cached list equals a rebuilt one");
         answer
     }
 
