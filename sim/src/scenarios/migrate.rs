@@ -9,7 +9,7 @@ use crate::checker::{self, Action, Mode};
 use crate::harness::script::{configure, cut, heal, note, plan, until};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::{Crash, HostId, Prng, Violation};
+use crate::record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, now};
 use muster::agent::ShutdownMode;
@@ -28,6 +28,8 @@ const USER: HostId = HostId(101);
 const TIMEOUT: Duration = Duration::from_secs(180);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// For each old server: enough to last until the fence is set.
+const DIRECT_WRITES: u32 = 60;
 const STATUS: &str = "GET operator/migration";
 
 /// Runs the operator's steps, and checks the users' history.
@@ -131,7 +133,7 @@ impl MigrationRun {
                 self.start(source).await?;
                 self.move_host(CLIENTS[1], NEW).await?;
             }
-            self.under_faults(5, self.insist(NEW, &switch, json!({}), |status| status["Phase"] == "switched")).await?;
+            self.under_faults(5, self.switch_under_load(&switch)).await?;
             let is_held = |entry: &Value| entry[0]["LockIndex"] == 1 && entry[0]["Session"].as_str().is_some_and(|id| holder.ends_with(id));
             self.insist(NEW, "GET kv/lock", json!({}), is_held).await.map(drop)
         };
@@ -139,6 +141,31 @@ impl MigrationRun {
             biased;
             lost = compete => lost,
             done = rest => done,
+        }
+    }
+
+    /// Keeps writes in flight at the old cluster while the fence is set. Each has its own key, so none can hide a loss.
+    async fn switch_under_load(&self, switch: &str) -> Result<(), Violation> {
+        let write = async |server| {
+            let mut acknowledged = Vec::new();
+            for key in (0..if self.has_acls { DIRECT_WRITES } else { 0 }).map(|number| format!("direct/{server}/{number}")) {
+                if !self.ask(server, &format!("PUT kv/{key}"), &json!({})).await.0 {
+                    break;
+                }
+                acknowledged.push(json!(key));
+            }
+            acknowledged
+        };
+        // A write then takes longer to commit than the request for the snapshot takes to arrive.
+        let slowed = OLD.map(|host| self.cluster.faults.inject(&Fault::SlowDisk(FaultTarget::At(host), Duration::from_millis(30)), None));
+        let switched = self.insist(NEW, switch, json!({}), |status| status["Phase"] == "switched");
+        let (switched, first, second, third) = tokio::join!(biased; switched, write(OLD[0]), write(OLD[1]), write(OLD[2]));
+        slowed.into_iter().for_each(|fault| self.cluster.faults.heal(fault));
+        switched?;
+        let kept = self.must(NEW, "GET kv/?keys", json!({})).await?;
+        match [first, second, third].concat().iter().find(|key| kept.as_array().is_none_or(|kept| !kept.contains(key))) {
+            Some(lost) => Err(violation("V4-fence-loses-nothing", format!("the old cluster acknowledged {lost}, and it is lost"))),
+            None => Ok(()),
         }
     }
 

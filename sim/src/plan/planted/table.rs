@@ -124,7 +124,10 @@ pub const ALL: &[Planted] = &[
     planted("unsynced-keyring", "new-keys", &["G8-new-keys-part-nobody"], 100).about("the keyring's directory is not synced"),
     planted("early-bridge-removal", "migrate", &["V1-instances-stay"], 20)
         .about("a moving host's services are kept only until its old agent is gone"),
-    planted("switch-without-fence", "migrate", &["K1-linearizable"], 20).about("the old cluster accepts writes after its snapshot"),
+    planted("switch-without-fence", "migrate", &["V4-fence-loses-nothing", "K1-linearizable"], 20)
+        .about("the old cluster accepts writes after its snapshot"),
+    planted("undrained-fence", "migrate", &["V4-fence-loses-nothing", "K1-linearizable"], 20)
+        .about("the snapshot does not wait for writes that were authorized before the fence"),
     planted("forwarding-during-switch", "migrate", &["K1-linearizable", "K2-real-time-order", "K4-cas-honesty"], 200)
         .about("writes are forwarded while the snapshot is staged"),
     planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),

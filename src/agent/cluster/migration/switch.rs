@@ -10,7 +10,7 @@ use crate::logic::migration::exchange::ConsulRequest;
 use crate::logic::migration::fence;
 use crate::logic::migration::mirror::{STAND_IN, release, rename_check};
 use crate::model::AclId;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{if_planted, is_planted};
 use crate::raft::Raft;
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::state::acl::{AclRow, AclTables, AuthRow};
@@ -25,6 +25,8 @@ use std::time::Duration;
 const GATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The last copy may take this many times as long as the one before it: it may have to wait for a running round.
 const COPY_FACTOR: u32 = 3;
+/// How long Consul's leader may take from authorizing a write to queueing it for its log.
+const DRAIN_TIME: Duration = Duration::from_millis(200);
 const MAX_NAMES_IN_ERROR: usize = 10;
 
 impl<R: Runtime> Migrator<R> {
@@ -134,7 +136,12 @@ impl<R: Runtime> Migrator<R> {
             .iter()
             .filter_map(|id| Some(self.patch_row(*id, fence::fenced_fields(&own.row(*id)?, mover, own)?).boxed()))
             .collect();
-        in_parallel(patches).await.map(drop)
+        in_parallel(patches).await?;
+        if_planted!("undrained-fence" => return Ok(()));
+        // Consul checks rights before a write enters its log. So writes can follow the fence there, and a snapshot does
+        // not wait for them. This one is applied after them, and changes nothing: no key has the index 1.
+        sleep::<R>(DRAIN_TIME).await;
+        self.consul.json(ConsulRequest::new("PUT", format!("kv/{}", fence::FENCE_POLICY)).with("cas", 1)).await.map(drop)
     }
 }
 
