@@ -19,6 +19,10 @@ use std::time::Duration;
 
 /// An agent holds a request for 7 s during an election.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time allowed for each byte in flight: 1 Mbit/s.
+const BYTE_TIME: Duration = Duration::from_micros(8);
+/// An upper estimate for the JSON of one instance, or for the headers of one exchange.
+const ROW_BYTES: usize = 1_500;
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the new rows may take to reach a stale reader.
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -97,6 +101,12 @@ impl Workload {
         }))
     }
 
+    /// Grows with what all connections have in flight, because they share one link.
+    fn http_timeout(&self) -> Duration {
+        let body = if self.has_keys() { self.value.len() * 4 / 3 } else { self.instances * ROW_BYTES };
+        HTTP_TIMEOUT + BYTE_TIME * (body + ROW_BYTES) as u32 * self.connections as u32
+    }
+
     fn has_keys(&self) -> bool {
         matches!(self.kind, BenchKind::Kv | BenchKind::Watch)
     }
@@ -143,7 +153,7 @@ impl Workload {
                 )
             }
         };
-        let written = within(HTTP_TIMEOUT, writer.exchange(&["PUT ", path], &body)).await;
+        let written = within(self.http_timeout(), writer.exchange(&["PUT ", path], &body)).await;
         self.may_have_rows.fetch_or(!(400..500).contains(&writer.response.status), Ordering::Relaxed);
         written
     }
@@ -207,8 +217,8 @@ impl LoadClient {
             BenchKind::Dns => within(DNS_TIMEOUT, self.resolve())
                 .await
                 .map_err(|why| format!("DNS: {why}. Check -dns-addr, -domain and the agent's DNS token")),
-            BenchKind::Watch => within(HTTP_TIMEOUT, self.notify()).await,
-            BenchKind::Kv | BenchKind::Health => within(HTTP_TIMEOUT, self.request(request)).await,
+            BenchKind::Watch => within(self.workload.http_timeout(), self.notify()).await,
+            BenchKind::Kv | BenchKind::Health => within(self.workload.http_timeout(), self.request(request)).await,
         }
     }
 

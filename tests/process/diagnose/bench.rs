@@ -58,27 +58,32 @@ fn a_cluster_with_keys_is_loaded_only_on_request_and_an_interrupt_removes_only_t
     assert_eq!(rows(&agent)[0], Some(json!(["muster-bench/mine"])));
 }
 
-/// Measures a server that stalls once for a second. Only one of hundreds of requests sees that directly.
-fn with_one_stall(rate: &str) -> Value {
+/// Measures a server that stalls once. Only one of hundreds of requests sees that directly.
+fn with_one_stall(seconds: u64, load: &str) -> Value {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (address, served) = (listener.local_addr().expect("bound").to_string(), AtomicU32::new(0));
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             for _ in BufReader::new(&stream).lines().map_while(Result::ok).filter(String::is_empty) {
-                thread::sleep(Duration::from_secs((served.fetch_add(1, Ordering::Relaxed) == 10).into()));
+                thread::sleep(Duration::from_secs(if served.fetch_add(1, Ordering::Relaxed) == 10 { seconds } else { 0 }));
                 (&stream).write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ntrue").expect("the client waits");
             }
         }
     });
-    let line = "bench kv -yes -keys=1 -value-size=0 -connections=1 -duration=3s -format=json -http-addr".split(' ');
-    serde_json::from_slice(&muster().args(line).args([&address, rate]).output().expect("it runs").stdout).expect("JSON")
+    let line = format!("bench {load} -yes -connections=1 -duration=3s -format=json -http-addr={address}");
+    serde_json::from_slice(&muster().args(line.split(' ')).output().expect("it runs").stdout).expect("JSON")
 }
 
 #[test]
 fn a_stall_counts_for_every_request_that_it_delayed() {
-    let [closed, paced] = ["-rate=0", "-rate=100"].map(with_one_stall);
+    let [closed, paced] = [0, 100].map(|rate| with_one_stall(1, &format!("kv -keys=1 -value-size=0 -rate={rate}")));
     for result in [&closed, &paced] {
         assert!(result["P99Millis"].as_f64() > Some(900.0), "{result}");
     }
     assert_eq!(["Requests", "Unsent"].iter().filter_map(|field| paced[field].as_u64()).sum::<u64>(), 300);
+}
+
+#[test]
+fn the_timeout_grows_with_the_size_of_the_responses() {
+    assert_eq!(with_one_stall(16, "health -instances=1000 -rate=1")["Errors"], 0);
 }
