@@ -83,6 +83,7 @@ async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(),
     let one = *rng.pick(&SERVERS);
     let (other, at, slow) = (HostId(one.0 % 3 + 1), FaultTarget::At(one), Duration::from_millis(150));
     let follower = if cluster.leader() == Some(one) { other } else { one };
+    let leader = cluster.leader().unwrap_or(one);
     let faults = [
         (Fault::Crash(at, Crash::Power), "server-unreachable", one.to_string()),
         (Fault::Freeze(at), "no-tolerance", String::new()),
@@ -90,6 +91,7 @@ async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(),
         (Fault::Blackout(SERVERS.to_vec()), "no-servers", "0 of 3".to_owned()),
         (Fault::StallDisk(at), "slow-disk", one.to_string()),
         (Fault::Unlink(ASKED, follower), "link-down", "although the leader can".to_owned()),
+        (Fault::Unlink(ASKED, leader), "link-down", format!("This agent cannot reach server {leader}")),
         (Fault::Unlink(one, other), "link-down", other.to_string()),
         (Fault::Slow(slow..slow + slow / 10), "slow-link", one.to_string()),
         (Fault::SlowDisk(at, slow * 3), "slow-disk", one.to_string()),
@@ -105,6 +107,9 @@ async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(),
     finds("cluster", Some((code, text))).await?;
     match *code {
         "node-dead" => finds(&format!("node/{WORKER}"), Some((code, text))).await?,
+        "link-down" if matches!(fault, Fault::Unlink(ASKED, _)) => {
+            eventually(TIMEOUT, async || page_has("servers", "3 responding", true).await).await?;
+        }
         "no-servers" => finds("service/web", Some(("no-evidence", ""))).await?,
         _ => {}
     }

@@ -38,14 +38,16 @@ pub(crate) struct RaftOpinion {
 }
 
 impl ServerEvidence {
-    fn leader(&self) -> Option<NodeId> {
+    pub fn leader(&self) -> Option<NodeId> {
         self.opinion.as_ref().ok()?.leader
     }
 
-    /// Whether this agent cannot reach it, but `leader` can.
+    /// Whether this agent cannot reach it, but `leader` can. A leader itself has then answered through a follower.
     fn is_only_far(&self, leader: Option<&ServerEvidence>) -> bool {
-        self.opinion.is_err()
-            && leader.and_then(|leader| leader.vitals.as_ref()).is_some_and(|vitals| vitals.in_contact.contains(&self.name))
+        let reaches = |leader: &ServerEvidence| {
+            leader.vitals.as_ref().is_some_and(|vitals| leader.id == self.id || vitals.in_contact.contains(&self.name))
+        };
+        self.opinion.is_err() && leader.is_some_and(reaches)
     }
 
     /// Whether it responds, but cannot acknowledge a write in time.
@@ -94,7 +96,7 @@ impl Inquiry {
         let share = format!("{count} of {}", counted(voters.len(), "voter"));
         let tolerance = count.saturating_sub(majority(voters.len()));
         let status = self.worst().max(if count < voters.len() { Severity::Warning } else { Severity::Ok });
-        match leader.opinion.is_ok() && reached >= majority(voters.len()) {
+        match (leader.opinion.is_ok() || leader.is_only_far(Some(leader))) && reached >= majority(voters.len()) {
             true if count < majority(voters.len()) => {
                 let verdict = format!("{name} is the leader, but writes do not commit: only {share} can store them.");
                 self.add(Severity::Critical, "writes-stalled", verdict.clone())
@@ -149,7 +151,8 @@ impl Inquiry {
     fn judge_server(&mut self, server: &ServerEvidence, leader: Option<&ServerEvidence>) {
         let (name, vitals) = (&server.name, server.vitals.clone().unwrap_or_default());
         if let (Err(why), true) = (&server.opinion, server.is_only_far(leader)) {
-            self.add(Severity::Warning, "link-down", format!("This agent cannot reach server {name} ({why}), although the leader can."))
+            let other = if leader.is_some_and(|leader| leader.id == server.id) { "a follower" } else { "the leader" };
+            self.add(Severity::Warning, "link-down", format!("This agent cannot reach server {name} ({why}), although {other} can."))
                 .advise("Check this agent's firewall, routes and TLS settings.");
         } else if let Err(why) = &server.opinion {
             let gossip = if server.is_alive { "Gossip still shows it alive" } else { "It has failed in gossip too" };
@@ -236,9 +239,10 @@ impl Inquiry {
 }
 
 fn summary(server: &ServerEvidence, leader: Option<&ServerEvidence>, voters: &BTreeSet<NodeId>) -> ServerSummary {
-    let (vitals, voter, leads) = (server.vitals.as_ref(), voters.contains(&server.id), server.leader() == Some(server.id));
-    let role = match server.leader() {
-        _ if server.opinion.is_err() => "unreachable",
+    let follows = if server.is_only_far(leader) { leader.map(|leader| leader.id) } else { server.leader() };
+    let (vitals, voter, leads) = (server.vitals.as_ref(), voters.contains(&server.id), follows == Some(server.id));
+    let role = match follows {
+        None if server.opinion.is_err() => "unreachable",
         None => "leaderless",
         Some(_) if leads => "leader",
         Some(_) if voter => "follower",
@@ -256,5 +260,47 @@ fn summary(server: &ServerEvidence, leader: Option<&ServerEvidence>, voters: &BT
         lag: if leads { Some(0) } else { leader.and_then(|leader| leader.vitals.as_ref()?.lags.get(&server.name).copied()) },
         fsync_micros: vitals.and_then(|vitals| vitals.fsync).map(|time| time.as_micros() as u64),
         load: vitals.map(|vitals| vitals.load),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::acl::Rights;
+    use crate::model::Timestamp;
+
+    fn server(number: u8, leader: Option<u128>, voters: &[u128]) -> ServerEvidence {
+        let (leader, voters) = (leader.map(NodeId::from_u128), voters.iter().copied().map(NodeId::from_u128).collect());
+        ServerEvidence {
+            id: NodeId::from_u128(number.into()),
+            name: format!("s{number}"),
+            address: ([192, 0, 2, number], 8300).into(),
+            version: "0.1.0".to_owned(),
+            is_alive: true,
+            expect: 0,
+            opinion: Ok(RaftOpinion { leader, voters, index: 1 }),
+            vitals: Some(ServerVitals::default()),
+        }
+    }
+
+    fn summary(servers: &[ServerEvidence], code: &str) -> Option<String> {
+        let mut inquiry = Inquiry::new(Timestamp::from_unix_nanos(0), Rights::UNRESTRICTED, &[]);
+        inquiry.explain_leader(servers, true);
+        inquiry.finish().findings.into_iter().find(|finding| finding.code == code).map(|finding| finding.summary)
+    }
+
+    #[test]
+    fn a_second_cluster_is_named_and_a_deposed_leader_is_not() {
+        let with = |third| summary(&[server(1, Some(1), &[1, 2]), server(2, Some(1), &[1, 2]), third], "split-cluster");
+        assert_eq!(with(server(3, Some(3), &[3])).as_deref(), Some("A second cluster with its own leader has formed: s3."));
+        assert_eq!(with(server(3, Some(3), &[1, 2, 3])), None);
+    }
+
+    #[test]
+    fn a_server_that_cannot_read_the_format_is_named() {
+        let mut servers = [server(1, Some(1), &[1]), server(2, None, &[])];
+        assert_eq!(summary(&servers, "server-too-old"), None);
+        servers[0].vitals = Some(ServerVitals { too_old: vec!["s2".to_owned()], ..ServerVitals::default() });
+        assert!(summary(&servers, "server-too-old").is_some_and(|text| text.contains("s2 is not added: release 0.1.0")));
     }
 }

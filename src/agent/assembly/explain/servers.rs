@@ -7,7 +7,7 @@ use crate::api::explain::LoadCounters;
 use crate::api::metrics::{Metric, Reading};
 use crate::gossip::MemberStatus;
 use crate::logic::explain::{Inquiry, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals, release_of};
-use crate::model::{Requester, Secret};
+use crate::model::{NodeId, Requester, Secret};
 use crate::raft::Raft;
 use crate::rpc::{CallError, Method};
 use crate::runtime::{Runtime, timeout};
@@ -28,7 +28,11 @@ const PINGS: usize = 3;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum ServerTopic {
-    Raft { measures_links: bool },
+    Raft {
+        measures_links: bool,
+    },
+    /// Asks a follower for the `Raft` vitals of this leader, which the caller cannot reach.
+    Leader(NodeId),
     Lock(String),
     Node(String),
 }
@@ -145,11 +149,23 @@ impl<R: Runtime> Agent<R> {
                 });
             }
         }
+        if let Some(operator) = operator {
+            self.ask_leader_through_follower(&mut servers, operator, limit).await;
+        }
         if operator.is_some() && self.raft().is_none() {
             inquiry.diagnosis.agent_load = Some(self.load_counters(Vec::new()));
         }
         servers.sort_by(|one, other| one.name.cmp(&other.name));
         servers
+    }
+
+    /// Requests reach a leader through its followers too, so a broken link to it is no outage.
+    async fn ask_leader_through_follower(&self, servers: &mut [ServerEvidence], operator: &Requester, limit: Duration) {
+        let unreachable = |id| servers.iter().position(|server| server.id == id && server.opinion.is_err());
+        if let Some((follower, leader)) = servers.iter().find_map(|server| Some((server.address, unreachable(server.leader()?)?))) {
+            let vitals = self.vitals_at(follower, operator, &ServerTopic::Leader(servers[leader].id), limit).await;
+            servers[leader].vitals = vitals.ok().filter(|vitals| vitals.leader_since.is_some());
+        }
     }
 
     pub(in crate::agent::assembly) fn answer_vitals_rpc(&self, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
@@ -164,6 +180,16 @@ impl<R: Runtime> Agent<R> {
                 ServerTopic::Raft { measures_links } => {
                     require(Resource::Operator, "")?;
                     vitals = self.raft_vitals(raft, measures_links).await;
+                }
+                ServerTopic::Leader(id) => {
+                    require(Resource::Operator, "")?;
+                    // If the leader is silent here too, the caller need not wait for a second timeout.
+                    let (limit, topic) = (self.round_trips(QUICK_ROUND_TRIPS), ServerTopic::Raft { measures_links: false });
+                    let is_heard = raft.last_contact().is_some_and(|age| age < limit)
+                        && self.router().peers_here().leader.is_some_and(|leader| leader.id == id);
+                    let leader = self.router().directory().find(id).filter(|_| is_heard).ok_or("no contact with that leader")?.addr;
+                    let body = serde_json::to_vec(&(token, topic)).map_err(|error| error.to_string())?;
+                    return self.call_server(leader, wire::SERVER_VITALS, body.into(), limit).await;
                 }
                 ServerTopic::Lock(key) => {
                     require(Resource::Key, &key)?;
