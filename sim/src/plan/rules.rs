@@ -117,6 +117,7 @@ pub(super) fn step(plan: &Plan, profile: &FaultProfile, job: &Job, step: &Step) 
     }
     match step.op {
         Op::Request(ref method, ..) if !METHODS.contains(&&*method.0) => Err(format!("{:?} must be a method: {}", method.0, list(METHODS))),
+        Op::Request(ref method, ref path, _) if &*method.0 == "GET" && path.0.starts_with("/ui/") => Ok(()),
         Op::Request(_, ref path, _) | Op::Follow(ref path, _) if !path.0.starts_with("/v1/") => {
             Err(format!("{:?} must be a path that begins with /v1/", path.0))
         }

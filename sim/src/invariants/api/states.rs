@@ -7,6 +7,7 @@ use super::ModelHistory;
 use super::history::Moment;
 use crate::invariants::state_model::{self, StateModel};
 use crate::record::{Record, Violation};
+use muster::logic::query::browse::BrowseSubject;
 use muster::logic::query::{Answer, Query};
 use muster::model::{Index, Topic, Touched};
 use muster::state::acl::AclCommand;
@@ -55,6 +56,8 @@ pub(super) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violatio
     let mut state = State::default();
     // A page of changes has the index of its last row, and is checked by W1 to W6.
     let blocking = queries.iter().filter(|query| !query.topics(&state).is_empty() && !matches!(query, Query::KvChanges { .. }));
+    // Snapshots do not hold the history of keys.
+    let blocking = blocking.filter(|query| !matches!(query, Query::Browse(list) if list.subject == BrowseSubject::KeyChanges));
     let mut results: Vec<(&Query, Answer)> = blocking.map(|query| (query, query.answer(&state))).collect();
     for (log, entry) in state_model::entries(&record.applied) {
         let violation = |query: &Query, why: String| {

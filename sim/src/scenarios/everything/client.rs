@@ -60,6 +60,10 @@ impl ApiClient {
                 Op::Request(method, path, body) if path.0.starts_with("/v1/snapshot") => {
                     client.snapshot(&method.0, &path.0, &body.0, datacenter(&path.0)).await;
                 }
+                // The model knows no HTML. The laws on states check the queries behind the page.
+                Op::Request(_, path, _) if path.0.starts_with("/ui/") => {
+                    _ = client.connection.ask(hyper::Method::GET, &path.0, Bytes::new(), TIMEOUT).await;
+                }
                 Op::Request(method, path, body) => {
                     let state = placeholders::recent_state(&datacenter(&path.0), &mut rng);
                     let body = if &*body.0 == "-" { String::new() } else { placeholders::fill(&body.0, &state) };

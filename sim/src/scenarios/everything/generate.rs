@@ -233,7 +233,8 @@ impl RandomRequest<'_> {
     }
 
     fn read(&mut self, has_acls: bool) -> Op {
-        let path = match self.below(20) {
+        let path = match self.below(22) {
+            20.. => return Op::Request("GET".into(), self.page().into(), "-".into()),
             0..=3 => return Op::Resolve(self.dns_name().into()),
             4 => return get(format!("lock/verify?token={}", self.any("fence"))),
             5..=7 => self.query_read(),

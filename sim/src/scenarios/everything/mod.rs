@@ -105,6 +105,7 @@ async fn observe(plan: Arc<Plan>) -> Observed {
 fn set_up(plan: &Plan, remote: &[HostId]) -> Option<DefaultTokens> {
     let dns = if plan.seed.is_multiple_of(3) { names::secret(0) } else { TOKEN.to_owned() };
     federate(plan, remote, &dns);
+    plan.agents().into_iter().for_each(|host| configure(host, "ui_config", json!({"enabled": true})));
     switches(|run| run.queries = Some(Default::default()));
     world::with(|w| w.seen_elsewhere.values().chain([&w.seen]).for_each(|it| it.with(|record| record.states = Some(Vec::new()))));
     world::with(|w| w.with_acls).then(|| DefaultTokens { http: TOKEN.to_owned(), dns })

@@ -105,6 +105,23 @@ impl RandomRequest<'_> {
         }
     }
 
+    /// The path of a page of the web UI.
+    pub fn page(&mut self) -> String {
+        let (service, node) = (self.service(), self.any_node());
+        let search =
+            self.of(&["", "", "?filter=tag:a", "?filter=node:x", "?filter=b", "?filter=status:crit", "?status=passing", "?sort=name"]);
+        let pages = [
+            "overview".to_owned(),
+            "locks".to_owned(),
+            format!("services{search}"),
+            format!("nodes{search}"),
+            format!("services/{service}/instances{search}"),
+            format!("nodes/{node}{search}"),
+            format!("kv/{}{}", self.prefix(), self.of(&["", "?filter=a"])),
+        ];
+        format!("/ui/dc1/{}", self.0.pick(&pages))
+    }
+
     pub fn why(&mut self) -> String {
         let (resource, name) = if self.one_in(2) { ("key", self.key()) } else { ("service", self.service()) };
         format!("acl/why?accessor={}&permission={resource}:{}&name={name}", accessor(self.below(TOKENS)), self.of(&["read", "write"]))

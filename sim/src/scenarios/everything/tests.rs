@@ -32,8 +32,6 @@ const UNREACHED: &[&str] = &[
     // They need agents that were started with -secure, as in the scenario `secure`.
     "Command::Identity",
     "Query::Trust",
-    // Only the web UI sends it, as in the scenario `diagnosis`. A property test compares it with the queries here.
-    "Query::Browse",
     // It needs a second cluster, as in the scenario `migrate`.
     "Command::Migration",
 ];
