@@ -70,7 +70,7 @@ impl<'a> FormBuilder<'a> {
                 FormControl::Line | FormControl::Password => {
                     @let is_plain = control == FormControl::Line;
                     input id=(id) name=(name) type=(if is_plain { "text" } else { "password" }) value=[is_plain.then_some(value)]
-                        autocomplete="off" spellcheck="false" aria-describedby=(about) aria-invalid=(is_wrong) autofocus[is_wrong];
+                        spellcheck="false" aria-describedby=(about) aria-invalid=(is_wrong) autofocus[is_wrong];
                 }
             }
             div id=(about) { @if let Some(fault) = fault { p.fault { (prose(&fault.text)) } } small { (hint) } }
@@ -95,7 +95,8 @@ impl<'a> FormBuilder<'a> {
     }
 
     pub fn finish(self, class: &str, submit: &str, back: &str) -> Markup {
-        html! { form #form method="post" data-keep {
+        // Otherwise Back restores the typed text beside a newer `cas`, and saving overwrites a version that nobody saw.
+        html! { form #form method="post" autocomplete="off" data-keep {
             @if let Some(fault) = self.fault { div role="alert" { (notice("critical", prose(&fault.text))) } }
             (self.content)
             .actions { button class=(class) { (submit) } (button("", back, "Cancel")) }

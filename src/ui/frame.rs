@@ -56,7 +56,7 @@ pub(super) fn document(visit: &Visit<'_>, status: u16, screen: &Screen) -> UiRes
                 link rel="stylesheet" href=(asset("style.css"));
                 script defer src=(asset("page.js")) {}
             }
-            body data-status=(status) data-watch={ (visit.path) "?" (added) (visit.params.encode()) } {
+            body data-status=(status) data-rights=[visit.rights_version()] data-watch={ (visit.path) "?" (added) (visit.params.encode()) } {
                 header #side {
                     a.skip href="#main" { "Skip to content" }
                     a.brand href=(visit.href("overview", &[])) { img src=(asset("icon.svg")) alt="" width="24" height="24"; "Muster" }

@@ -7,7 +7,6 @@ use super::widgets::{self, counted, link, mark, number, prose, section, status, 
 use super::{Diversion, Screen, Shown, checks, explain, keys};
 use crate::logic::query::browse::{Browse, BrowseSubject, BrowsedPage, HealthGrade};
 use maud::{Markup, html};
-use std::collections::BTreeMap;
 
 /// Of each kind of problem, and of changes.
 const ROWS: u32 = 10;
@@ -98,7 +97,8 @@ fn problems(visit: &Visit<'_>, servers: Option<&ServerList<'_>>, catalog: Option
 }
 
 fn changes(visit: &Visit<'_>, checks: Option<&BrowsedPage>, keys: Option<&BrowsedPage>) -> Markup {
-    let mut by_time = BTreeMap::new();
+    let mut by_time = Vec::new();
+    let mut add = |at, item| by_time.insert(by_time.partition_point(|(other, _)| *other <= at), (at, item));
     for row in checks.iter().flat_map(|page| &page.checks) {
         let (check, [now, earlier @ ..]) = (&row.check, &row.changes[..]) else { continue };
         let owner = if check.service_id().is_empty() { check.node().as_str() } else { check.service_id() };
@@ -109,14 +109,14 @@ fn changes(visit: &Visit<'_>, checks: Option<&BrowsedPage>, keys: Option<&Browse
                 @if let Some(before) = earlier.first() { span.muted { ", was " (checks::tone(before)) } }
             }
         };
-        by_time.insert((now.at, by_time.len()), item);
+        add(now.at, item);
     }
     // Busy keys must not crowd out the checks.
     for (at, row) in keys.iter().flat_map(|page| &page.keys).take(ROWS as usize / 2).filter_map(|row| Some((row.at?, row))) {
         let change = mark("unknown", if row.bytes.is_some() { "written" } else { "deleted" });
-        by_time.insert((at, by_time.len()), html! { (change) div { "Key " (link(&visit.key_href(&row.key), &keys::lossy(&row.key))) } });
+        add(at, html! { (change) div { "Key " (link(&visit.key_href(&row.key), &keys::lossy(&row.key))) } });
     }
     html! { @if !by_time.is_empty() { ul.feed.card {
-        @for ((at, _), item) in by_time.iter().rev().take(ROWS as usize) { li { (time(*at)) (item) } }
+        @for (at, item) in by_time.iter().rev().take(ROWS as usize) { li { (time(*at)) (item) } }
     } } }
 }

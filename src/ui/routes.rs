@@ -61,6 +61,8 @@ fn unknown(visit: &Visit<'_>, parts: &[&str]) -> Diversion {
         visit.path.split('/').skip(at + 1).for_each(|part| path += &format!("/{part}"));
     } else if let Some(kind) = parts.get(1..3).and_then(|two| nearest(&two.join("/"), objects::sections())) {
         path = format!("{dc}/{kind}");
+    } else if let Some(kind) = parts.get(1).and_then(|word| objects::sections().find(|kind| kind.strip_prefix("acls/") == Some(word))) {
+        path = format!("{dc}/{kind}");
     }
     let body = html! { .empty {
         p { "There is no page at " code { (text(&parts.join("/"))) } "." }

@@ -263,6 +263,11 @@ impl<'a> Visit<'a> {
         if let Ok(UiValue::Rights(rights)) = self.ask(UiSource::Rights(None), 0, true) { Some(rights) } else { None }
     }
 
+    /// Changes with the token and with its policies.
+    pub fn rights_version(&self) -> Option<u64> {
+        self.rights()?.grant().map(|grant| grant.accessor.as_u128() as u64 ^ grant.changed)
+    }
+
     pub fn rows(&self, query: Query, round: u64) -> Shown<&'a Rows> {
         if let UiValue::Rows(rows) = self.ask(UiSource::Query(query), round, true)? { Ok(rows) } else { unexpected() }
     }

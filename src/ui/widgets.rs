@@ -3,7 +3,7 @@
 use super::links::LIST_PARAMS;
 use super::visit::Visit;
 use super::{Diversion, Screen, Shown};
-use crate::acl::{Permission, Resource};
+use crate::acl::{GrantedPolicy, Permission, Resource};
 use crate::api::ApiError;
 use crate::logic::query::browse::{Browse, BrowseSubject, GradeCounts, HealthGrade};
 use crate::model::{Timestamp, quote, visible};
@@ -45,7 +45,7 @@ pub(super) fn block(text: &str, max_bytes: usize) -> Markup {
 }
 
 pub(super) fn link(href: &str, label: &str) -> Markup {
-    html! { a href=(href) { (text(label)) } }
+    html! { a href=(href) { @if label.trim().is_empty() { "\"" (text(label)) "\"" } @else { (text(label)) } } }
 }
 
 pub(super) fn button(class: &str, href: &str, label: &str) -> Markup {
@@ -130,14 +130,16 @@ pub(super) fn offset(visit: &Visit<'_>, name: &str) -> Shown<u32> {
 
 /// The page of `subject` that the URL selects.
 pub(super) fn selected(visit: &Visit<'_>, subject: BrowseSubject) -> Shown<Browse> {
-    let (search, word) = (visit.param("filter"), visit.param("status"));
-    let grade = HealthGrade::ALL.into_iter().find(|grade| grade.as_str() == word);
-    if grade.is_none() && !word.is_empty() {
-        return bad_parameter("status", word, "critical, warning, maintenance or passing");
+    let (search, mut grades) = (visit.param("filter"), [visit.param("status").is_empty(); 4]);
+    for word in visit.param("status").split_terminator(',') {
+        match HealthGrade::ALL.into_iter().find(|grade| grade.as_str() == word) {
+            Some(grade) => grades[grade as usize] = true,
+            None => return bad_parameter("status", word, "critical, warning, maintenance or passing"),
+        }
     }
     let by_name = visit.param("sort").to_lowercase().starts_with("name");
     let search = search[..search.floor_char_boundary(800)].to_owned();
-    Ok(Browse { subject, search, grade, by_name, skip: offset(visit, "from")?, limit: PAGE_ROWS })
+    Ok(Browse { subject, search, grades, by_name, skip: offset(visit, "from")?, limit: PAGE_ROWS })
 }
 
 /// Links that set the parameter `name`.
@@ -205,7 +207,10 @@ pub(super) fn table(visit: &Visit<'_>, head: &[&str], total: u32, rows: &mut dyn
 /// Says that the token may not read all of `resources`. It rests on the rules alone, so it reveals no hidden row.
 pub(super) fn hidden_by_acls(visit: &Visit<'_>, resources: &[Resource]) -> Option<Markup> {
     // Policies can differ between datacenters, and this agent knows only their effect in its own.
-    let rights = visit.rights().filter(|rights| visit.is_local() || rights.is_unrestricted());
+    let is_global = |policy: &GrantedPolicy| policy.name == "global-management";
+    let rights = visit.rights().filter(|rights| {
+        visit.is_local() || rights.is_unrestricted() || rights.grant().is_some_and(|grant| grant.policies.iter().any(is_global))
+    });
     let lacking: Vec<_> = resources.iter().filter(|resource| !rights.is_some_and(|rights| rights.reads_all(**resource))).collect();
     (!lacking.is_empty()).then(|| {
         html! {
@@ -246,7 +251,7 @@ pub(super) fn not_found(visit: &Visit<'_>, noun: &str, name: &str, resources: &[
     }
     let body = html! {
         .empty { @match hidden_by_acls(visit, resources) {
-            Some(hidden) => { p { "No such " (noun) " is visible with this token." } p { (hidden) } }
+            Some(hidden) => { p { "No such " (noun) " is visible with this token." } p #hidden { (hidden) } }
             None => p { "There is no such " (noun) " in " (visit.dc) "." }
         } }
         (more)

@@ -21,6 +21,8 @@ task("search services by name, tag, node and status", async (me) => {
   }
   await me.follow("Show all", "critical 2", "A–Z");
   await me.seesRows("checkout", "payments");
+  await me.open("dc1/services?status=critical,passing&filter=name:p&sort=name");
+  await me.seesRows("payments", "postgres");
 });
 
 task("get the same answer from dig and curl", async (me) => {
@@ -238,6 +240,52 @@ task("create, change and delete a role and a token", async (me) => {
   await remove(me, "acl/roles", "on-call");
 });
 
+task("go back to an editor without overwriting a newer version", async (me) => {
+  await client.api("kv/shared", "first");
+  await me.follow("Keys", "shared", "Edit");
+  await me.field("Value").fill("mine");
+  await me.click("Overview");
+  await client.api("kv/shared", "theirs");
+  await me.page.goBack();
+  await me.isLive();
+  await me.submit("Save");
+  assert.equal(await client.api("kv/shared?raw"), "theirs");
+});
+
+task("reload a new token's page without creating another", async (me) => {
+  await me.follow("ACLs", "New token");
+  await me.submit("Save", { Description: "once" });
+  await me.page.reload();
+  assert.equal((await client.api("acl/tokens")).filter((token) => token.Description === "once").length, 1);
+});
+
+task("tell a lost permission from a deletion", async (me) => {
+  const services = 'service_prefix "" { policy = "read" }';
+  const policy = await client.api("acl/policy", { Name: "shrinking", Rules: `${services} node_prefix "" { policy = "read" }` });
+  await me.logIn((await client.api("acl/token", { Policies: [{ ID: policy.ID }] })).SecretID);
+  await me.follow("Services", "web");
+  await me.isLive();
+  await client.api(`acl/policy/${policy.ID}`, { Name: "shrinking", Rules: services });
+  await me.sees("lacks node:read", "#page:not(.stale)");
+});
+
+task("mistype a folder, and see it vanish", async (me) => {
+  await client.api("kv/brief/only", "1");
+  await me.open("dc1/kv/bref/", 404);
+  await me.click("brief");
+  await me.isLive();
+  await client.transact([{ KV: { Verb: "delete", Key: "brief/only" } }]);
+  await me.sees(/gone at \d\d:\d\d/);
+  await me.sees("only", "#page.stale");
+});
+
+task("mistype a session's check", async (me) => {
+  await me.follow("Sessions", "New session");
+  await me.page.getByText("More options").click();
+  await me.submit("Save", { "Service checks": "nope" });
+  await me.seesWrong("Service checks", "nope");
+});
+
 task("create, change and delete an auth method with a binding rule", async (me) => {
   const key = generateKeyPairSync("ec", { namedCurve: "P-256" }).publicKey.export({ type: "spki", format: "pem" });
   await me.follow("ACLs", "Auth methods", "New auth method");
@@ -354,6 +402,7 @@ task("switch to another datacenter", async (me) => {
   assert.deepEqual([await far.api("kv/far?raw"), await client.api("kv/far")], ["near", null]);
   await me.click("Overview");
   await me.sees("1 of 1 server, dc2-s1 leader");
+  await me.sees("Every check passes");
 });
 
 task("remove a dead server", async (me) => {

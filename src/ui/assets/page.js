@@ -7,6 +7,7 @@ const isShared = "SharedWorker" in window;
 const worker = isShared ? new SharedWorker(streamUrl).port : new Worker(streamUrl);
 // A page that shows the result of a form cannot be rendered again.
 const isFinal = document.querySelector("[data-final]") !== null;
+const firstRights = document.body.dataset.rights;
 let watched = document.body.dataset.watch;
 let searches = 0;
 let typing;
@@ -72,12 +73,15 @@ function freeze(cause, text) {
 function show(html) {
   const next = new DOMParser().parseFromString(html, "text/html");
   localise(next);
-  const { status } = next.body.dataset;
+  const { status, rights } = next.body.dataset;
+  const isDenied = status === "403" || (rights !== firstRights && next.getElementById("hidden"));
   // What the token may no longer read disappears, unless that would lose what was typed.
-  if (document.body.dataset.status === "200" && status !== "200" && (status !== "403" || byId("editor"))) {
+  if (document.body.dataset.status === "200" && status !== "200" && (!isDenied || byId("editor"))) {
     patch(byId("notices"), next.getElementById("notices"));
     const [now, reason] = [localTime(new Date()), next.getElementById("reason")?.textContent];
-    const cause = status === "404" ? `This was found gone at ${now}.` : `Not updated since ${now}: ${reason.replace(/\.?$/, ".")}`;
+    const hasOutage = document.querySelector("#notices .critical");
+    const failure = () => (hasOutage ? "" : `Not updated since ${now}: ${reason.replace(/\.?$/, ".")}`);
+    const cause = status === "404" ? `This was found gone${isDenied ? " or hidden by ACLs" : ""} at ${now}.` : failure();
     return freeze(status, `${cause} What you see is its last known state.`);
   }
   const [focused, { scrollX, scrollY }] = [document.activeElement, window];
@@ -154,5 +158,7 @@ addEventListener("keydown", (event) => {
 });
 
 localise(document);
+// A reload must not post the form again.
+if (isFinal) history.replaceState(null, "", location.href);
 // A reload or a bookmark must not repeat "Saved".
 if (location.search.startsWith("?done=")) history.replaceState(null, "", location.pathname);

@@ -9,8 +9,8 @@ use crate::state::kv::Entry;
 use crate::ui::visit::{Visit, unexpected};
 use crate::ui::widgets::{self, PAGE_ROWS, button, readable, section, size, table, time};
 use crate::ui::{Diversion, Screen, Shown, forms};
+use imara_diff::{Algorithm, Diff, InternedInput};
 use maud::{Markup, html};
-use similar::{Algorithm, ChangeTag};
 
 /// Myers' algorithm is quadratic at worst, so only this many lines from the first difference on are compared.
 const MAX_COMPARED_LINES: usize = 2_000;
@@ -127,6 +127,29 @@ fn pieces(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
+/// The changed lines with their context. `numbers` are the line numbers of `new`.
+fn hunks(old: &[&str], new: &[&str], numbers: &[usize]) -> Vec<Markup> {
+    let mut input = InternedInput::default();
+    input.update_before(old.iter().copied());
+    input.update_after(new.iter().copied());
+    let (diff, mut lines, mut shown) = (Diff::compute(Algorithm::Myers, &input), Vec::new(), 0);
+    let mut hunks = diff.hunks().map(|hunk| [hunk.before, hunk.after].map(|range| range.start as usize..range.end as usize)).peekable();
+    while let Some([removed, added]) = hunks.next() {
+        let first = added.start.saturating_sub(CONTEXT).max(shown);
+        if lines.is_empty() || first > shown {
+            lines.push(html! { small { "Line " (numbers.get(first).unwrap_or(&1)) } });
+        }
+        shown = (added.end + CONTEXT).min(hunks.peek().map_or(new.len(), |[_, next]| next.start));
+        let (before, after) = (&new[first..added.start], &new[added.end..shown]);
+        for (tag, run) in [("span", before), ("del", &old[removed]), ("ins", &new[added]), ("span", after)] {
+            for line in run {
+                lines.push(maud::PreEscaped(format!("<{tag}>{}</{tag}>", html! { (readable(line)) }.0)));
+            }
+        }
+    }
+    lines
+}
+
 /// A unified diff by lines.
 pub(super) fn difference(old: &[u8], new: &[u8]) -> Markup {
     if old == new {
@@ -138,21 +161,31 @@ pub(super) fn difference(old: &[u8], new: &[u8]) -> Markup {
     let start = pieces(old).zip(pieces(new)).take_while(|(old, new)| old == new).count().saturating_sub(CONTEXT);
     let [(_, old), (numbers, new)]: [(Vec<_>, Vec<_>); 2] =
         [old, new].map(|text| pieces(text).skip(start).take(MAX_COMPARED_LINES).unzip());
-    let mut lines = Vec::new();
-    for group in similar::group_diff_ops(similar::capture_diff_slices(Algorithm::Myers, &old, &new), CONTEXT) {
-        lines.extend(group.first().map(|first| html! { small { "Line " (numbers.get(first.new_range().start).unwrap_or(&1)) } }));
-        for change in group.iter().flat_map(|operation| operation.iter_changes(&old, &new)) {
-            let line = readable(change.value());
-            lines.push(match change.tag() {
-                ChangeTag::Equal => html! { span { (line) } },
-                ChangeTag::Delete => html! { del { (line) } },
-                ChangeTag::Insert => html! { ins { (line) } },
-            });
-        }
-    }
+    let lines = hunks(&old, &new, &numbers);
     let (count, (shown, fitting)) = (lines.len(), widgets::within(widgets::PAGE_BYTES, &mut lines.into_iter()));
     html! {
         pre.diff { (shown) }
         @if (fitting as usize) < count || old.len().max(new.len()) == MAX_COMPARED_LINES { p.muted { "There may be further differences." } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::difference;
+
+    /// Each letter is a line.
+    fn compared(old: &str, new: &str) -> String {
+        let [old, new] = [old, new].map(|letters| letters.bytes().flat_map(|letter| [b'\n', letter]).skip(1).collect::<Vec<_>>());
+        let html = difference(&old, &new).0.replace("<del>", "-").replace("<ins>", "+").replace("Line ", "@");
+        html.split(['<', '>']).step_by(2).collect()
+    }
+
+    #[test]
+    fn changes_have_three_lines_of_context_and_near_ones_share_a_hunk() {
+        assert_eq!(compared("abcdefghi", "abcd<fghi"), "@2bcd-e+&lt;fgh");
+        assert_eq!(compared("abcd", "XabYd"), "@1+Xab-c+Yd");
+        assert_eq!(compared("abcdefgh", "bcdefg"), "@1-abcdefg-h");
+        assert_eq!(compared("abcdefghi", "bcdefgh"), "@1-abcd@5fgh-i");
+        assert_eq!(compared("a", ""), "@1-a");
     }
 }

@@ -103,6 +103,16 @@ fn value(value: &[u8]) -> Markup {
 
 fn folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
     let page = visit.browse(selected(visit, BrowseSubject::Keys(prefix.clone()))?)?;
+    let create = button("primary", &(visit.folder_href(prefix) + "create"), "New key");
+    if let Some(path) = prefix.strip_suffix(b"/").filter(|_| page.total == 0 && visit.param("filter").is_empty()) {
+        if visit.param("done") == "deleted" {
+            // Browsers follow at most 20 redirects.
+            let above = if visit.parts.len() < 16 { split_key(path).0 } else { &[] };
+            return redirect(visit.folder_href(above) + "?done=deleted");
+        }
+        let more = html! { (nearest_sibling(visit, path)?) .actions { (create) } };
+        return Err(widgets::not_found(visit, "folder", &lossy(prefix), &[Resource::Key], more));
+    }
     let mut rows = page.keys.iter().map(|row| {
         let (class, href) = if row.keys > 0 { ("folder", visit.folder_href(&row.key)) } else { ("key", visit.key_href(&row.key)) };
         vec![
@@ -122,7 +132,7 @@ fn folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
     };
     let actions = html! {
         @if !prefix.is_empty() && page.total > 0 { (button("risky", "?do=delete", "Delete folder")) }
-        (button("primary", &(visit.folder_href(prefix) + "create"), "New key"))
+        (create)
     };
     Ok(Screen { actions, ..Screen::new(if prefix.is_empty() { "Keys".to_owned() } else { lossy(prefix) }, body) })
 }
@@ -189,20 +199,25 @@ fn absent(visit: &Visit<'_>, key: &Key) -> Shown {
             html! { (button("", "?do=history", "History")) (button("primary", &format!("?do=rollback&to={}", last.index), "Restore")) };
         return Ok(Screen { actions, ..Screen::new(lossy(key), body) });
     }
-    let ((parent, name), as_folder) = (split_key(key), [key, &b"/"[..]].concat());
-    let list = |prefix| settled(visit.browse(Browse::first(MAX_PAGE_ROWS, BrowseSubject::Keys(Key::new(prefix)))));
-    if list(&as_folder)?.is_ok_and(|page| page.total > 0) {
+    let (parent, as_folder) = (split_key(key).0, Key::new(&[key, &b"/"[..]].concat()));
+    if settled(visit.browse(Browse::first(0, BrowseSubject::Keys(as_folder.clone()))))?.is_ok_and(|page| page.total > 0) {
         return redirect(visit.folder_href(&as_folder));
     }
-    let siblings = list(parent)?.map_or(&[][..], |page| &page.keys).iter();
-    let names = siblings.filter_map(|row| Some(str::from_utf8(row.key.get(parent.len()..)?).ok()?.trim_end_matches('/')));
     let more = html! {
-        @if let Some(near) = crate::config::nearest(&lossy(name), names) {
-            p { "Did you mean " (link(&visit.key_href(&[parent, near.as_bytes()].concat()), near)) "?" }
-        }
+        (nearest_sibling(visit, key)?)
         .actions { (button("", &visit.folder_href(parent), "Open its folder")) (button("", "?do=edit", "Create it")) }
     };
     Err(widgets::not_found(visit, "key", &lossy(key), &[], more))
+}
+
+fn nearest_sibling(visit: &Visit<'_>, path: &[u8]) -> Shown<Markup> {
+    let (parent, name) = split_key(path);
+    let siblings = settled(visit.browse(Browse::first(MAX_PAGE_ROWS, BrowseSubject::Keys(Key::new(parent)))))?;
+    let siblings = siblings.map_or(&[][..], |page| &page.keys).iter();
+    let names = siblings.filter_map(|row| Some(str::from_utf8(row.key.get(parent.len()..)?).ok()?.trim_end_matches('/')));
+    Ok(html! { @if let Some(near) = crate::config::nearest(&lossy(name), names) {
+        p { "Did you mean " (link(&visit.key_href(&[parent, near.as_bytes()].concat()), near)) "?" }
+    } })
 }
 
 fn delete(visit: &Visit<'_>, entry: &Entry) -> Shown {

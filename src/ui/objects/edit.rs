@@ -34,7 +34,7 @@ pub(super) fn page(visit: &Visit<'_>, kind: &ObjectKind, stored: Option<&Value>)
         Some(Ok(token)) if token["SecretID"].is_string() => return Ok(new_token(visit, kind, token)),
         Some(Ok(created)) => return redirect(kind.href(visit, created) + "?done=saved"),
         Some(Err(error)) if forms::is_unknown(&error) => sent = Some(kind.fields[0].text(&object)),
-        Some(Err(error)) => fault = Some(FormFault::new(blamed(&fields, &error), &error.text)),
+        Some(Err(error)) => fault = Some(FormFault::new(blamed(visit, &fields, &error), &error.text)),
     }
     let is_folded = |field: &&&ObjectField| {
         field.is_rare && field.text(&object).is_empty() && fault.as_ref().is_none_or(|fault| fault.field != field.path)
@@ -77,12 +77,14 @@ fn call(kind: &ObjectKind, object: &Value, exists: bool) -> UiCall {
     }
 }
 
-/// The field that an error mentions first, or the empty string.
-fn blamed(fields: &[&ObjectField], error: &ApiError) -> &'static str {
+/// The field that an error mentions first, or the empty string. Of several, one whose value it quotes.
+fn blamed(visit: &Visit<'_>, fields: &[&ObjectField], error: &ApiError) -> &'static str {
     let text = error.text.to_lowercase();
-    let mentions =
-        fields.iter().filter_map(|field| Some((field.blame.split_terminator('|').filter_map(|words| text.find(words)).min()?, field.path)));
-    mentions.min().filter(|_| error.status != 403).map_or("", |(_, path)| path)
+    let is_quoted = |path| visit.posted(path).unwrap_or_default().split_terminator(',').any(|item| error.text.contains(item.trim()));
+    let mentions = fields.iter().filter_map(|field| {
+        Some((field.blame.split_terminator('|').filter_map(|words| text.find(words)).min()?, !is_quoted(field.path), field.path))
+    });
+    mentions.min().filter(|_| error.status != 403).map_or("", |(.., path)| path)
 }
 
 /// What is stored after a save without an answer.

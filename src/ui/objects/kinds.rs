@@ -46,7 +46,7 @@ pub(super) static KINDS: [ObjectKind; 8] = [
         deletion: "Its locks are released, or their keys deleted if that is its behavior. Its prepared queries are deleted.",
         fields: &[
             field("Name", "Name", Line, ""),
-            field("Node", "Node", Line, "Default: this agent's node.").blamed_for("node").listed(),
+            field("Node", "Node", Line, "Default: this agent's node. Required in another datacenter.").blamed_for("node").listed(),
             field("TTL", "TTL", Line, "Such as 30s. Without one it needs no renewal.").blamed_for("ttl").listed(),
             field("Behavior", "Behavior", Choice(&["release", "delete"]), "What happens to its locked keys when it ends.").listed(),
             field("LockDelay", "Lock delay", Span, "Default: 15s.").blamed_for("lockdelay").rare(),

@@ -11,7 +11,7 @@ use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
 use crate::model::{Index, Requester, Secret, Timestamp};
 use crate::ui::{LeaderOutage, UiCall, UiNeed, UiSource, UiValue};
 use http_body_util::BodyExt;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub(super) struct OutageMemory {
     /// Newest first, each for one token with the permissions of one index.
     values: VecDeque<((Requester, Index, UiNeed), Timestamp, Arc<UiValue>)>,
     /// By datacenter, when its outage began and when it was last observed.
-    outages: BTreeMap<String, (Timestamp, Timestamp)>,
+    outages: Vec<(String, Timestamp, Timestamp)>,
 }
 
 pub(super) fn blocked() -> ApiError {
@@ -127,7 +127,8 @@ impl WebVisitor {
             None => tokio::join!(biased; self.within(limit / 2, of_leader), self.within(limit / 2, read(STALE))),
         };
         let (now, outages) = (self.host.wall(), &mut self.ui.memory.lock().expect("no panic while held").outages);
-        let known = outages.remove(dc).filter(|(_, observed)| now.since(*observed) < UNOBSERVED);
+        let known = outages.iter().position(|(name, ..)| name == dc).map(|at| outages.remove(at));
+        let known = known.filter(|(.., observed)| now.since(*observed) < UNOBSERVED);
         match answer {
             Some(Ok(_)) => return Ok(None),
             Some(Err(error @ RequestError::NoPathToDatacenter)) => return Err(ApiError::new(404, error.to_string())),
@@ -138,11 +139,11 @@ impl WebVisitor {
         }
         let silence = stale.and_then(Result::ok).map(|answered| answered.last_contact);
         let before = silence.unwrap_or_default().saturating_sub(limit / 2).as_nanos() as u64;
-        let since = known.map_or(Timestamp::from_unix_nanos(began.as_unix_nanos().saturating_sub(before)), |(since, _)| since);
+        let since = known.map_or(Timestamp::from_unix_nanos(began.as_unix_nanos().saturating_sub(before)), |(_, since, _)| since);
         if outages.len() >= MAX_REMEMBERED {
-            outages.pop_first();
+            outages.remove(0);
         }
-        outages.insert(dc.to_owned(), (since, now));
+        outages.push((dc.to_owned(), since, now));
         Ok(Some(LeaderOutage { since, has_server: silence.is_some() }))
     }
 

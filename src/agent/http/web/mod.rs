@@ -127,7 +127,12 @@ async fn route(visitor: Arc<WebVisitor>, head: &Parts, form: Option<Vec<u8>>) ->
     let request = UiRequest {
         target: format!("{path}?{query}"),
         form: form.map(|body| String::from_utf8_lossy(&body).into_owned()),
-        origin: format!("http{}://{}", if is_secure { "s" } else { "" }, first("x-forwarded-host").or(first("host")).unwrap_or_default()),
+        origin: format!(
+            "http{}://{}{}",
+            if is_secure { "s" } else { "" },
+            first("x-forwarded-host").or(first("host")).unwrap_or_default(),
+            first("x-forwarded-prefix").unwrap_or_default().trim_end_matches('/')
+        ),
         has_acls: visitor.host.acl().enabled,
         is_logged_in: visitor.handle.is_some(),
     };

@@ -23,7 +23,7 @@ pub(super) struct Fetcher {
     pub visitor: Arc<WebVisitor>,
     pub values: UiValues,
     /// A task ends when its sender is dropped.
-    tasks: BTreeMap<UiNeed, oneshot::Sender<()>>,
+    tasks: Vec<(UiNeed, oneshot::Sender<()>)>,
     /// Bounded, so that the tasks of a browser that does not read pause too.
     arrivals: (mpsc::Sender<Arrival>, mpsc::Receiver<Arrival>),
     is_live: bool,
@@ -49,7 +49,7 @@ fn reads_state(source: &UiSource) -> bool {
 
 impl Fetcher {
     pub fn new(visitor: Arc<WebVisitor>, is_live: bool) -> Fetcher {
-        Fetcher { visitor, values: UiValues::new(), tasks: BTreeMap::new(), arrivals: mpsc::channel(16), is_live }
+        Fetcher { visitor, values: UiValues::new(), tasks: Vec::new(), arrivals: mpsc::channel(16), is_live }
     }
 
     /// Renders a page with the values so far, and starts to fetch its other needs.
@@ -57,10 +57,10 @@ impl Fetcher {
         let (web, page, values) = (self.visitor.ui.clone(), request.clone(), self.values.clone());
         let mut rendering = self.visitor.compute(move || ui::render(&web.site, &page, &values)).await?;
         for need in rendering.needs.keys() {
-            if self.tasks.contains_key(need) {
+            if self.fetches(need) {
                 continue;
             }
-            let may_write = || request.form.is_some() && !self.tasks.keys().any(|need| need.source.is_write());
+            let may_write = || request.form.is_some() && !self.tasks.iter().any(|(need, _)| need.source.is_write());
             assert!(!need.source.is_write() || may_write(), "only a posted form writes, and only once");
             // A write must not build on a stale read.
             self.start(need.clone(), request.form.is_none() && reads_state(&need.source) && self.has_outage(&need.dc));
@@ -73,6 +73,10 @@ impl Fetcher {
         needs.iter().any(|(need, is_required)| (*is_required || with_extras) && !self.values.contains_key(need))
     }
 
+    fn fetches(&self, need: &UiNeed) -> bool {
+        self.tasks.iter().any(|(started, _)| started == need)
+    }
+
     fn has_outage(&self, dc: &str) -> bool {
         let leader = self.values.get(&UiNeed { dc: dc.to_owned(), source: UiSource::Leader, round: 0 });
         leader.is_some_and(|value| matches!(**value, UiValue::Leader(Some(_))))
@@ -81,7 +85,7 @@ impl Fetcher {
     fn start(&mut self, need: UiNeed, is_stale: bool) {
         let ((stop, stopped), visitor, arrivals, is_live) =
             (oneshot::channel(), self.visitor.clone(), self.arrivals.0.clone(), self.is_live);
-        self.tasks.insert(need.clone(), stop);
+        self.tasks.push((need.clone(), stop));
         let follow = async move {
             let (mut index, mut last) = (0, None::<Arc<UiValue>>);
             loop {
@@ -114,13 +118,13 @@ impl Fetcher {
         let (mut next, mut arrived) = (self.visitor.within(limit, self.arrivals.1.recv()).await.flatten(), Vec::new());
         while let Some((need, value)) = next {
             let had_outage = self.has_outage(&need.dc);
-            if self.tasks.contains_key(&need) {
+            if self.fetches(&need) {
                 self.values.insert(need.clone(), value);
             }
             if self.has_outage(&need.dc) != had_outage {
                 // The next rendering starts them in the other mode. Stale values must not pass for confirmed ones.
                 let stays = |other: &UiNeed| other.dc != need.dc || !reads_state(&other.source);
-                self.tasks.retain(|other, _| stays(other));
+                self.tasks.retain(|(other, _)| stays(other));
                 self.values.retain(|other, _| stays(other) || !had_outage);
             }
             arrived.push(need);
@@ -130,7 +134,7 @@ impl Fetcher {
     }
 
     pub fn retain(&mut self, is_needed: impl Fn(&UiNeed) -> bool) {
-        self.tasks.retain(|need, _| is_needed(need));
+        self.tasks.retain(|(need, _)| is_needed(need));
         self.values.retain(|need, _| is_needed(need));
     }
 

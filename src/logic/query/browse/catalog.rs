@@ -119,7 +119,7 @@ impl<'a> BrowsedCatalog<'a> {
         let (mut page, mut ranks) = (BrowsedPage::default(), <[Vec<usize>; 8]>::default());
         for (position, (grade, is_minor)) in rows.enumerate() {
             page.grades[grade as usize] += 1;
-            if self.browse.grade.is_none_or(|wanted| wanted == grade) {
+            if self.browse.grades[grade as usize] {
                 page.total += 1;
                 ranks[if self.browse.by_name { 0 } else { 2 * grade as usize + usize::from(is_minor) }].push(position);
             }

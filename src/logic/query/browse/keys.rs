@@ -25,6 +25,8 @@ pub(super) fn page(browse: &Browse, prefix: &Key, state: &State, rights: &Rights
             }
         }
         BrowseSubject::Locks(holder) => {
+            // A holder changes without its key when its node is renamed.
+            marks = marks.at_least(state.sessions().marks().index);
             let sessions = state.sessions().iter().filter(|session| holder.is_none_or(|id| id == session.id));
             let keys: BTreeSet<&Key> = sessions.flat_map(|session| state.sessions().held_by(session.id)).collect();
             let entries = keys.into_iter().filter(|key| is_visible(key) && matches(key)).filter_map(|key| kv.get(key));

@@ -29,8 +29,8 @@ pub struct Browse {
     /// Words that a row must all contain, ignoring case. In the catalog, `name:`, `tag:`, `node:` or `status:` ties a
     /// word to one field.
     pub search: String,
-    /// Only catalog rows with this health.
-    pub grade: Option<HealthGrade>,
+    /// For each [`HealthGrade`], whether its catalog rows are listed.
+    pub grades: [bool; 4],
     /// Whether catalog rows are sorted by name alone, and not worst first.
     pub by_name: bool,
     /// The rows before the page.
@@ -201,7 +201,7 @@ impl BrowseSubject {
 impl Browse {
     /// The first `limit` rows of a list.
     pub fn first(limit: u32, subject: BrowseSubject) -> Browse {
-        Browse { subject, search: String::new(), grade: None, by_name: false, skip: 0, limit }
+        Browse { subject, search: String::new(), grades: [true; 4], by_name: false, skip: 0, limit }
     }
 
     pub(in crate::logic) fn answer(&self, state: &State, rights: &Rights) -> Answer {
@@ -214,6 +214,7 @@ impl Browse {
 
     pub(super) fn topics(&self) -> Vec<Topic> {
         match (&self.subject, self.subject.key_prefix()) {
+            (BrowseSubject::Locks(_), Some(prefix)) => vec![Topic::KeyPrefix(prefix), Topic::Table(Table::Sessions)],
             (_, Some(prefix)) => vec![Topic::KeyPrefix(prefix)],
             (BrowseSubject::InstancesOf(service), _) => vec![Topic::ServiceHealth(fold(service))],
             (BrowseSubject::InstancesOn(node) | BrowseSubject::Checks(node, _), _) => {
