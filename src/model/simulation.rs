@@ -19,6 +19,8 @@ pub struct RunSwitches {
     pub reached: BTreeMap<&'static str, u64>,
     /// The distinct queries that servers evaluated, encoded; `None` unless the run collects them.
     pub queries: Option<BTreeSet<Vec<u8>>>,
+    /// Whether [`audit`] runs its checks.
+    pub audits: bool,
     /// Call counts of the hooks that fire only periodically.
     passes: BTreeMap<&'static str, u64>,
 }
@@ -103,6 +105,14 @@ pub fn reached(name: &'static str, is_so: bool) -> bool {
         switches(|run| *run.reached.entry(name).or_default() += 1);
     }
     is_so
+}
+
+/// Now and then runs `check`, which scans a state machine and panics if it is inconsistent.
+#[inline]
+pub fn audit(machine: &'static str, check: impl FnOnce()) {
+    if switches(|run| run.audits && run.is_turn_of(machine, 7)) {
+        check();
+    }
 }
 
 /// Adds a query to [`RunSwitches::queries`].

@@ -4,11 +4,13 @@ use crate::harness::run::current_plan;
 use crate::harness::workload::Connection;
 use crate::plan::Plan;
 use crate::record::{HostId, PlanSyntax};
-use crate::world::runtime::KernelWait;
+use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, Topic, now};
 use hyper::Method;
+use muster::runtime::Runtime;
 use serde_json::Value;
 use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -97,4 +99,23 @@ pub async fn eventually(timeout: Duration, mut check: impl AsyncFnMut() -> Resul
         KernelWait::after(Duration::from_secs(1)).await;
     }
     Ok(())
+}
+
+/// Answers one HTTP request of an agent in a new task. `body` gets the whole request, and returns JSON or a plain string.
+/// The response announces `missing` bytes more than it has.
+pub fn respond_once(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    status: u16,
+    missing: usize,
+    body: impl FnOnce(&str) -> Value + Send + 'static,
+) {
+    drop(Sim::spawn(muster::runtime::timeout::<Sim, _>(Duration::from_secs(180), async move {
+        let (mut stream, mut request) = (BufReader::new(stream), String::new());
+        while stream.read_line(&mut request).await? > 2 {}
+        let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
+        (&mut stream).take(length).read_to_string(&mut request).await?;
+        let body = body(&request);
+        let body = body.as_str().map_or(body.to_string(), str::to_owned);
+        stream.write_all(format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len() + missing).as_bytes()).await
+    })));
 }

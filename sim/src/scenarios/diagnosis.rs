@@ -19,6 +19,19 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Simulated hosts have no loopback listeners, and only some runs have TLS and ACLs.
 const OPEN_PORTS: [&str; 4] = ["open-api", "plaintext-http", "open-rpc", "open-gossip"];
 const HOUR_NANOS: i64 = 3_600_000_000_000;
+const NAMES: [(&str, u16); 11] = [
+    ("web.service.consul", dns::SRV),
+    ("blue.web.service.consul", dns::SRV),
+    ("red.web.service.consul", dns::SRV),
+    ("db.service.consul", dns::SRV),
+    ("web.service.dc9.consul", dns::SRV),
+    ("web.query.consul", dns::SRV),
+    ("db.query.consul", dns::SRV),
+    ("n12.node.consul", dns::A),
+    ("n13.node.consul", dns::A),
+    ("12.0.0.10.in-addr.arpa", dns::PTR),
+    ("13.0.0.10.in-addr.arpa", dns::PTR),
+];
 const ROUNDS: u64 = 4;
 
 /// Injects one fault at a time.
@@ -39,11 +52,15 @@ async fn simulate() -> Result<u64, String> {
         _ => Err("the cluster has not formed".to_owned()),
     })
     .await?;
+    insist(ASKED, Method::POST, "/v1/query", &json!({"Name": "web", "Service": {"Service": "web"}})).await?;
     for _ in 0..ROUNDS {
         finds("cluster", None).await?;
         strike_host(&cluster, &mut rng).await?;
         finds("cluster", None).await?;
         strike_instance(&mut rng).await?;
+    }
+    if crate::world::with(|w| w.with_acls) {
+        strike_token().await?;
     }
     strike_lock().await.map(|()| 2 * ROUNDS + 1)
 }
@@ -139,17 +156,29 @@ async fn strike_instance(rng: &mut Prng) -> Result<(), String> {
     ] {
         page_has(page, text, expected).await?;
     }
-    for name in ["web.service.consul", "blue.web.service.consul", "red.web.service.consul", "db.service.consul", "web.query.consul"] {
+    for (name, kind) in NAMES {
         // DNS may be stale for a moment.
         eventually(Duration::from_secs(10), async || {
-            let answer = dns::ask(ASKED.addr(DNS), name, DnsTransport::Udp, rng, Duration::from_secs(5)).await?;
+            let answer = dns::lookup(ASKED.addr(DNS), (name, kind), DnsTransport::Udp, 1, Duration::from_secs(5)).await?;
             let (resolves, verdict) =
-                (answer.is_some_and(|answer| !answer.targets.is_empty()), explained(&format!("dns/{name}")).await?["Verdict"].to_string());
+                (answer.is_some_and(|answer| !answer.answers.is_empty()), explained(&format!("dns/{name}")).await?["Verdict"].to_string());
             if resolves == verdict.contains("resolves to") { Ok(()) } else { Err(format!("DNS contradicts {verdict}")) }
         })
         .await?;
     }
     insist(WORKER, Method::PUT, &format!("/v1/agent/{end}"), &Value::Null).await.map(drop)
+}
+
+/// Revokes the token with which an instance was registered, and then changes its check.
+async fn strike_token() -> Result<(), String> {
+    let token = insist(WORKER, Method::PUT, "/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": "db"}]})).await?;
+    let [secret, accessor] = ["SecretID", "AccessorID"].map(|field| token[field].as_str().unwrap_or_default());
+    let service = json!({"Name": "db", "Check": {"TTL": "24h"}});
+    insist(WORKER, Method::PUT, &format!("/v1/agent/service/register?token={secret}"), &service).await?;
+    insist(WORKER, Method::DELETE, &format!("/v1/acl/token/{accessor}"), &Value::Null).await?;
+    insist(WORKER, Method::PUT, "/v1/agent/check/pass/service:db", &Value::Null).await?;
+    finds("service/db", Some(("sync-denied", "service:write on db"))).await?;
+    finds("cluster", Some(("sync-denied", "service:write on db"))).await
 }
 
 /// A lock that is called free must be available.

@@ -135,6 +135,10 @@ pub const ALL: &[Scenario] = &[
         .about("gossip keys are rotated while agents crash and are partitioned: the pool must not split"),
     with_script("migrate", |_| Box::pin(migrate::migrate()))
         .about("a live migration from a second cluster, under crashes, power loss and partitions"),
+    with_script("round-trip", |_| Box::pin(everything::round_trip()))
+        .about("random writes during a migration: reads must agree before and after the switch, and back through Consul's format"),
+    with_script("logins", |_| Box::pin(services::logins()))
+        .about("an issuer rotates its keys and goes down: a login must succeed exactly if it vouched for the JWT"),
     with_script("secure", |_| Box::pin(secure::secure()))
         .about("a -secure cluster forms, rotates its CA and revokes a node, under crashes, power loss and partitions"),
     with_script("auto-join", |_| Box::pin(joining::auto_join()))
@@ -239,6 +243,7 @@ pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
     let (shared, until) = (Arc::new(plan.clone()), options.until);
     let simulated = simulate_with(plan.seed, options, move || async move {
         switches(|run| (run.planted, run.rare) = (switch, shared.rare.iter().copied().collect()));
+        switches(|run| run.audits = shared.seed.is_multiple_of(2));
         let protection = [Protection::GossipKey, Protection::Tls, Protection::Acls].map(|what| shared.protection.contains(&what));
         world::with(|w| [w.encrypted, w.in_tls, w.with_acls] = protection);
         set_plan(shared.clone());

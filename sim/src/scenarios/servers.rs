@@ -12,6 +12,7 @@ use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, now};
 use hyper::Method;
+use muster::gossip::MemberStatus;
 use muster::model::Suffrage;
 use muster::runtime::{Runtime, timeout};
 use serde_json::{Value, json};
@@ -57,6 +58,12 @@ async fn simulate() -> Result<u64, String> {
             operator.repair(host).await?
         }
         operator.converge().await?;
+        // What a server has learned, also from a snapshot, must be on its disk.
+        if operator.running.contains(&host) && operator.rng.chance(500_000) {
+            operator.cluster.nodes.crash(host, Crash::Power);
+            operator.cluster.nodes.restart(host);
+            operator.converge().await?;
+        }
     }
     // Recovery rewrites the log, so Raft's invariants end here.
     for violation in crate::invariants::check(&world::with(|w| w.seen.take()), &History::default()).violations {
@@ -119,7 +126,16 @@ impl ServerOperator {
             0 if self.retired.insert(host) => return Ok(()),
             1 if self.retired.insert(host) => {
                 let path = format!("/v1/agent/force-leave/{host}{}", self.rng.pick(&["", "?prune"]));
-                return insist(self.any(), Method::PUT, &path, &Value::Null).await.map(drop);
+                let via = self.any();
+                let is_shown = |status| {
+                    self.cluster.agent(via).is_some_and(|agent| {
+                        agent.0.lan().members().iter().any(|it| it.name().as_str() == host.to_string() && it.status == status)
+                    })
+                };
+                until(WITHIN, || !is_shown(MemberStatus::Alive)).await;
+                insist(via, Method::PUT, &path, &Value::Null).await?;
+                let has_left = until(Duration::from_secs(5), || !is_shown(MemberStatus::Failed)).await;
+                return if has_left { Ok(()) } else { Err(format!("{via} shows {host} as failed after its force-leave")) };
             }
             2 if self.cluster.agent(host).is_none() => world::with(|w| w.replace_disk(host)),
             _ => {}

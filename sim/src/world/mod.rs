@@ -73,6 +73,8 @@ pub struct World {
     pub in_tls: bool,
     /// Whether ACLs deny by default, and agents and users have a token.
     pub with_acls: bool,
+    /// The files outside the data directories, the same on every host.
+    pub files: BTreeMap<std::path::PathBuf, Vec<u8>>,
     /// Extra configuration keys per host.
     pub settings: BTreeMap<HostId, serde_json::Map<String, serde_json::Value>>,
     /// The user's configuration per host, whose timing settings are applied.
@@ -118,6 +120,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         encrypted: false,
         with_acls: false,
         in_tls: false,
+        files: BTreeMap::new(),
         settings: BTreeMap::new(),
         tuned: BTreeMap::new(),
         timeline: None,

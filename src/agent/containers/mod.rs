@@ -9,6 +9,7 @@ use crate::agent::docker::DockerClient;
 use crate::logic::registrar::{
     ListedContainer, PROBLEM_KEY, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions, RegistrarOutput, RegistrationChange,
 };
+use crate::model::simulation::audit;
 use crate::model::{Instant, Machine};
 use crate::runtime::Runtime;
 use futures_util::StreamExt;
@@ -73,6 +74,7 @@ impl<S: ServiceRegistry> ContainerRegistrar<S> {
         let mut under_way = UnderWay { registry: &self.registry, work: FuturesUnordered::new(), waiting: VecDeque::new(), looks: 0 };
         let mut trouble = None;
         loop {
+            audit("registrar", || registrar.check_invariants());
             let input = tokio::select! {
                 biased;
                 // Results first, so that the registrar decides on all of them together.

@@ -6,6 +6,7 @@ use super::query_replies::ReplySender;
 use super::streams::{OUTGOING, SlowPeer, StreamContext, StreamNotice, StreamWriter, dial};
 use super::wire::send_datagram;
 use crate::gossip::{EventKind, Gossip, GossipInput, GossipOutput, MemberEvent, Stats, StreamEvent, StreamId};
+use crate::model::simulation::audit;
 use crate::model::{Instant, Machine};
 use crate::runtime::Runtime;
 use bytes::Bytes;
@@ -110,6 +111,7 @@ impl<R: Runtime> Driver<R> {
 
     /// Inputs come before timers: after a process stall, queued acks must be processed before any member is suspected.
     async fn wait(&self, inbox: &mut Inbox) -> DriverEvent {
+        audit("gossip", || self.machine.check_invariants());
         let due = self.machine.poll_timeout().map_or_else(|| R::now() + IDLE, |due| due.at);
         tokio::select! {
             biased;

@@ -11,6 +11,7 @@ use muster::logic::query::browse::BrowseSubject;
 use muster::logic::query::{Answer, Query};
 use muster::model::{Index, Topic, Touched};
 use muster::state::acl::AclCommand;
+use muster::state::archive::Tally;
 use muster::state::{Command, Reply, Stamped, State};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,8 @@ pub(super) fn differences(record: &Record, history: &ModelHistory) -> Vec<Violat
     let differs = |(at, server, log, state): (_, _, Index, &State)| {
         let model = &by_log.get(&log)?.model;
         let in_archive = || {
-            let archived = State::decode(&state.archived().collect::<Vec<_>>().concat()).map_err(|error| error.to_string());
+            let bytes = state.archived().collect::<Vec<_>>().concat();
+            let archived = check_tally(&bytes, state).and_then(|()| State::decode(&bytes).map_err(|error| error.to_string()));
             archived.map_or_else(Some, |archived| model.difference(&StateModel::of(&archived))).map(|why| format!("in an archive {why}"))
         };
         let why = model.difference(&StateModel::of(state)).or_else(|| log.is_multiple_of(SAMPLE_EVERY).then(in_archive)?)?;
@@ -37,6 +39,15 @@ pub(super) fn differences(record: &Record, history: &ModelHistory) -> Vec<Violat
     };
     let state = applied.chain(record.loaded.iter().map(|(at, server, log, state)| (*at, *server, *log, state))).find_map(differs);
     state.into_iter().chain(history.steps().find_map(wrong_reply)).collect()
+}
+
+/// `snapshot inspect` counts the rows that the state has.
+fn check_tally(archived: &[u8], state: &State) -> Result<(), String> {
+    let mut tally = Tally::default();
+    let tables = tally.take(archived, &mut |_| ()).and_then(|()| tally.finish()).map_err(|error| error.to_string())?;
+    let counted = ["KVS", "Session"].map(|name| tables.iter().find(|it| it.table == name).map_or(0, |it| it.rows as usize));
+    let held = [state.kv().below(&Default::default()).count(), state.sessions().iter().count()];
+    if counted == held { Ok(()) } else { Err(format!("an archive has {counted:?} keys and sessions, and the state {held:?}")) }
 }
 
 fn wrong_reply((before, after): (&Moment, &Moment)) -> Option<Violation> {

@@ -9,11 +9,13 @@ mod generate;
 mod names;
 mod placeholders;
 mod reads;
+mod round_trip;
 #[cfg(test)]
 mod tests;
 mod writes;
 
 pub use generate::PROFILE;
+pub use round_trip::round_trip;
 
 use crate::checker::History;
 use crate::harness::real_agent::{TOKEN, leader_state};

@@ -3,21 +3,21 @@
 //! A server is listed only while it runs, so the first one finds only itself.
 
 use super::is_one_cluster;
-use crate::harness::script::{configure, plan, until};
+use crate::harness::script::{configure, plan, respond_once, until};
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::record::{Crash, HostId, Prng, SUPERVISOR};
 use crate::world::runtime::{KernelWait, Sim};
-use muster::runtime::{Runtime, TcpListener, timeout};
+use muster::runtime::{Runtime, TcpListener};
 use serde_json::{Value, json};
 use std::io;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 const HOSTS: [HostId; 6] = [HostId(1), HostId(2), HostId(3), HostId(11), HostId(12), HostId(13)];
 const SERVERS: &[HostId] = HOSTS.split_at(3).0;
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// `SERVICES` stands for the endpoints of the metadata and token services.
-const ENTRIES: [&str; 8] = [
+const ENTRIES: [&str; 9] = [
+    "k8s kubeconfig=/kubeconfig label_selector=server",
     "aws tag_key=role tag_value=server SERVICES",
     "aws service=ecs tag_key=role tag_value=server region=r access_key_id=a secret_access_key=secret SERVICES",
     "gce tag_value=server SERVICES",
@@ -27,6 +27,10 @@ const ENTRIES: [&str; 8] = [
     "linode tag_name=server api_token=secret",
     "hcloud label_selector=server api_token=secret",
 ];
+const KUBECONFIG: &str = "current-context: a
+contexts: [{name: a, context: {cluster: b, user: c}}]
+clusters: [{name: b, cluster: {server: 'URL'}}]
+users: [{name: c, user: {token: secret}}]";
 
 /// Starts the agents at drawn times, each with a drawn provider.
 pub async fn auto_join() -> Findings {
@@ -36,6 +40,7 @@ pub async fn auto_join() -> Findings {
         let entry = rng.pick(&ENTRIES).replace("SERVICES", &format!("metadata_endpoint={url} token_endpoint={url}"));
         configure(host, "retry_join", json!([format!("provider={entry} endpoint={url}")]));
     }
+    crate::world::with(|w| w.files.insert("/kubeconfig".into(), KUBECONFIG.replace("URL", &url).into()));
     let cluster = Cluster::<RealAgent>::start(&plan);
     let form = async {
         HOSTS.into_iter().for_each(|host| cluster.nodes.crash(host, Crash::Process));
@@ -59,18 +64,15 @@ pub async fn auto_join() -> Findings {
 async fn serve(cluster: &Cluster<RealAgent>, mut rng: Prng) -> io::Result<()> {
     let listener = Sim::tcp_listen(SUPERVISOR.addr(80)).await?;
     loop {
-        let mut stream = BufReader::new(listener.accept().await?.0);
+        let stream = listener.accept().await?.0;
         let running: Vec<_> = SERVERS.iter().map(|host| cluster.agent(*host).map(|_| host.ip().to_string())).collect();
         let (status, missing) = if rng.chance(150_000) { *rng.pick(&[(429, 0), (503, 0), (403, 0), (200, 1)]) } else { (200, 0) };
-        drop(Sim::spawn(timeout::<Sim, _>(TIMEOUT, async move {
-            let mut request = String::new();
-            while stream.read_line(&mut request).await? > 2 {}
-            let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
-            (&mut stream).take(length).read_to_string(&mut request).await?;
-            let body = if status == 200 { respond(&request, &running) } else { json!({"message": "drawn"}) };
-            let body = body.as_str().map_or(body.to_string(), str::to_owned);
-            stream.write_all(format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len() + missing).as_bytes()).await
-        })));
+        respond_once(
+            stream,
+            status,
+            missing,
+            move |request| if status == 200 { respond(request, &running) } else { json!({"message": "drawn"}) },
+        );
     }
 }
 
@@ -103,6 +105,7 @@ fn respond(request: &str, running: &[Option<String>]) -> Value {
         (".DescribeTasks", json!({"tasks": rows(task)})),
         ("/aggregated/instances", json!({"items": {"zones/a": {"instances": rows(machine)}}, "nextPageToken": cursor})),
         ("/networkInterfaces", json!({"value": rows(interface), "nextLink": link})),
+        ("/pods?", json!({"items": rows(json!({"status": {"phase": "Running", "podIP": ip}})), "metadata": {"continue": cursor}})),
         ("/droplets", json!({"droplets": rows(droplet), "links": {"pages": {"next": link}}})),
         ("/ips ", json!({"ipv4": {"private": rows(json!({"address": ip}))}})),
         ("/linode/instances", json!({"data": rows(json!({"id": page})), "page": page, "pages": running.len()})),

@@ -1,11 +1,13 @@
 //! Scripted scenarios about an agent's checks, DNS and user events.
 
 mod events;
+mod logins;
 mod recursors;
 mod stale_dns;
 mod thresholds;
 
 pub use events::events;
+pub use logins::logins;
 pub use recursors::recursors;
 pub use stale_dns::stale_dns;
 pub use thresholds::thresholds;

@@ -161,6 +161,10 @@ impl Runtime for Sim {
         program::run(command).await
     }
 
+    async fn read_file(path: &std::path::Path, _: usize) -> std::io::Result<Vec<u8>> {
+        crate::world::with(|w| w.files.get(path).cloned()).ok_or_else(|| std::io::ErrorKind::NotFound.into())
+    }
+
     async fn trusted_authorities() -> Vec<Vec<u8>> {
         Vec::new()
     }

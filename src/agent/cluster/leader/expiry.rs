@@ -4,6 +4,7 @@
 use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
 use crate::logic::expiry::{ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, Renewal, TimerSnapshot};
+use crate::model::simulation::audit;
 use crate::model::{Instant, Machine, Table, Topic};
 use crate::raft::{Consistency, ProposeError, Raft, View};
 use crate::runtime::{Runtime, sleep};
@@ -81,6 +82,7 @@ impl LeaderState {
             timers.handle_timeout(now);
             timers.poll_output()
         });
+        audit("expiry", || timers.check_invariants());
         (output, timers.poll_timeout().map(|deadline| deadline.at))
     }
 

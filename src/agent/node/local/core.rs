@@ -8,6 +8,7 @@ use crate::config::CheckTuning;
 use crate::health::{self, CheckId, CheckResult, Checks, RunNumber};
 use crate::logic::antientropy::{self, AntiEntropy};
 use crate::logic::local::{Effects, FileChange, Local, LocalChange, LocalError, LocalView, RecordFile, RecordFolder, TouchedRegistration};
+use crate::model::simulation::audit;
 use crate::model::{CheckStatus, Instant, Machine, Secret, Timestamp};
 use crate::runtime::OpenFiles;
 use crate::state::{CatalogCommand, WriteOrder};
@@ -355,6 +356,9 @@ impl<T> LocalCore<T> {
     }
 
     fn next_due(&self) -> Option<Instant> {
+        audit("registry", || self.local.check_invariants());
+        audit("checks", || self.checks.check_invariants());
+        audit("anti-entropy", || self.sync.check_invariants());
         let dues = [self.checks.poll_timeout(), self.sync.poll_timeout()];
         dues.into_iter().flatten().map(|deadline| deadline.at).min()
     }

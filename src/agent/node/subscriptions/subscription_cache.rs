@@ -5,6 +5,7 @@ use crate::logic::query::{Answer, Query};
 use crate::logic::subscriptions::{
     LastContact, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest, SubscriptionTuning,
 };
+use crate::model::simulation::audit;
 use crate::model::{Deadline, Index, Instant, Machine};
 use crate::runtime::{Runtime, watch};
 use crate::state::IndexMarks;
@@ -194,6 +195,7 @@ impl SubscriptionCache {
     }
 
     pub(super) fn deadline(&self) -> Option<Deadline> {
+        audit("subscriber", || self.core().views.check_invariants());
         self.core().views.poll_timeout()
     }
 
