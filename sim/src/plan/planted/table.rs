@@ -155,6 +155,8 @@ pub const ALL: &[Planted] = &[
     planted("forgotten-datacenter", "federation", &["X5-wan-converges"], 48).about("servers that gossip has reaped are never redialled"),
     planted("proxy-keeps-its-list", "proxy", &["P1-healthy-instances"], 48).about("a proxy ignores changes of its instances"),
     planted("patient-follower", "changes", &["W4-arrival"], 200).only(&[PowerLoss]).about("a follower of changes has no idle timeout"),
+    planted("slow-alias-retry", "agents", &["C14-agents-by-the-model"], 0)
+        .about("after an outage, an alias check waits up to two minutes before it queries its target again"),
     planted("removed-leader-changes", "turnover", &["M1-no-panic"], 0)
         .about("a leader that has removed itself keeps changing the membership"),
     planted("recounted-stall", "turnover", &["R12-liveness"], 0)

@@ -7,6 +7,7 @@ use crate::agent::node::subscriptions::Subscriptions;
 use crate::health::{CheckId, CheckResult};
 use crate::logic::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
 use crate::logic::query::{Answer, Query, ReadMode, ReadOptions, Rows};
+use crate::model::simulation::is_planted;
 use crate::model::{CheckStatus, NodeName, Secret};
 use crate::runtime::{Runtime, sleep};
 use futures_util::future::{BoxFuture, FutureExt};
@@ -21,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
+/// The limit while the servers are away: a check's status is stale for this long after they are back.
+const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(2);
 /// How often the tokens of alias checks are resolved again.
 const TOKEN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -101,6 +104,9 @@ impl<R: Runtime> RegistrationDriver<R> {
                         }
                     }
                     tracing::debug!(node, %refusal, "cannot query the target of an alias check");
+                    if !refusal.is_denial() && !is_planted("slow-alias-retry") {
+                        pause = pause.min(MAX_OUTAGE_BACKOFF);
+                    }
                     let chance = R::random() % u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1);
                     sleep::<R>(pause + Duration::from_nanos(chance)).await;
                     pause = (pause * 2).min(MAX_BACKOFF);
