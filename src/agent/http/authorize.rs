@@ -65,7 +65,7 @@ fn is_checked_elsewhere<B: Backend>(call: &RequestContext<'_, B>) -> bool {
         "/v1/operator/raft/configuration" => !call.params.has("stale"),
         // A restore first fills this agent's disk.
         "/v1/snapshot" => call.verb == Verb::Get,
-        route => ["/v1/operator/raft/", "/v1/operator/autopilot/", "/v1/event/fire/", "/v1/event/query/"]
+        route => ["/v1/operator/raft/", "/v1/operator/autopilot/", "/v1/operator/usage", "/v1/event/fire/", "/v1/event/query/"]
             .iter()
             .any(|start| route.starts_with(start)),
     };
