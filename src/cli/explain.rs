@@ -138,7 +138,8 @@ pub(super) fn server_table(servers: &[ServerSummary]) -> String {
     let rows = servers.iter().map(|server| {
         let lag = server.lag.map_or("-".to_owned(), |lag| lag.to_string());
         let fsync = server.fsync_micros.map_or("-".to_owned(), |micros| format!("{:.1} ms", micros as f64 / 1_000.0));
-        [server.name.clone(), server.role.clone(), lag, fsync, server.version.clone(), server.address.clone()]
+        let link = if server.reachable || server.role == "unreachable" { "" } else { " (no link)" };
+        [server.name.clone(), server.role.clone() + link, lag, fsync, server.version.clone(), server.address.clone()]
     });
     table(&[header(["Server", "Role", "Lag", "fsync", "Release", "Address"])].into_iter().chain(rows).collect::<Vec<_>>())
 }

@@ -133,7 +133,7 @@ impl<R: Runtime> RpcPool<R> {
     /// Fails the calls that wait for the dial to `to`, as not sent.
     pub fn abandon_dial(&self, to: SocketAddr) {
         let queue = self.shared.connections.lock().expect("no panic while held").get(&to).map(|(_, queue)| queue.clone());
-        queue.inspect(|queue| queue.fail_unless_connected(&Cause::Dial("another server answered first".to_owned())));
+        queue.inspect(|queue| queue.fail_unless_connected(&Cause::Dial("no reply in time".to_owned())));
     }
 
     fn extension(&self, call: &Call, overtime: &mut Option<Duration>) -> Option<Duration> {

@@ -145,7 +145,8 @@ pub(super) fn selected(visit: &Visit<'_>, subject: BrowseSubject) -> Shown<Brows
 /// Links that set the parameter `name`.
 pub(super) fn choice(visit: &Visit<'_>, name: &str, options: &[(&str, Markup)]) -> Markup {
     html! { .choice role="group" aria-label=(name) { @for (value, label) in options {
-        a href=(visit.list_href(name, value)) aria-current=[(visit.param(name) == *value).then_some("true")] { (label) }
+        @let is_chosen = visit.param(name).split(',').any(|given| given == *value);
+        a href=(visit.list_href(name, value)) aria-current=[is_chosen.then_some("true")] { (label) }
     } } }
 }
 
@@ -153,7 +154,8 @@ pub(super) fn choice(visit: &Visit<'_>, name: &str, options: &[(&str, Markup)]) 
 pub(super) fn toolbar(visit: &Visit<'_>, hint: &str, grades: Option<GradeCounts>) -> Markup {
     let by_health = grades.map(|grades| {
         let count = |count: u32| html! { " " small { (number(count.into())) } };
-        let offered = HealthGrade::ALL.into_iter().filter(|grade| grades[*grade as usize] > 0 || visit.param("status") == grade.as_str());
+        let offered =
+            HealthGrade::ALL.into_iter().filter(|grade| grades[*grade as usize] > 0 || visit.param("status").contains(grade.as_str()));
         let mut options = vec![("", html! { "All" (count(grades.iter().sum())) })];
         options.extend(offered.map(|grade| (grade.as_str(), html! { (status(grade)) (count(grades[grade as usize])) })));
         html! { (choice(visit, "status", &options)) (choice(visit, "sort", &[("", html! { "Worst first" }), ("name", html! { "A–Z" })])) }

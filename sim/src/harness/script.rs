@@ -101,7 +101,7 @@ pub async fn eventually(timeout: Duration, mut check: impl AsyncFnMut() -> Resul
     Ok(())
 }
 
-/// Answers one HTTP request of an agent in a new task. `body` gets the whole request, and returns JSON or a plain string.
+/// Answers one HTTP request in a new task. `body` gets the whole request, and returns JSON or a plain string.
 /// The response announces `missing` bytes more than it has.
 pub fn respond_once(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,

@@ -176,6 +176,7 @@ impl Board {
         let health = servers.iter().map(|server| match server.role.as_str() {
             "unreachable" => Severity::Critical,
             "leaderless" => Severity::Warning,
+            _ if !server.reachable => Severity::Warning,
             _ => Severity::Ok,
         });
         let changes =

@@ -105,7 +105,9 @@ impl Inquiry {
                 return None;
             }
             true => self.conclude(status, format!("{name} is the leader{when}, with {share}. The failure tolerance is {tolerance}.")),
-            false => self.conclude(status, format!("{name} was the leader a moment ago, but this agent reaches only {share}.")),
+            false => {
+                self.conclude(status, format!("{name} is the last known leader. This agent reaches only {share}, and cannot confirm it."))
+            }
         }
         Some(tolerance)
     }

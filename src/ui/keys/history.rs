@@ -135,6 +135,10 @@ fn hunks(old: &[&str], new: &[&str], numbers: &[usize]) -> Vec<Markup> {
     let (diff, mut lines, mut shown) = (Diff::compute(Algorithm::Myers, &input), Vec::new(), 0);
     let mut hunks = diff.hunks().map(|hunk| [hunk.before, hunk.after].map(|range| range.start as usize..range.end as usize)).peekable();
     while let Some([removed, added]) = hunks.next() {
+        // Lines at the cut may have their match beyond it.
+        if !lines.is_empty() && removed.end.max(added.end) == MAX_COMPARED_LINES {
+            break;
+        }
         let first = added.start.saturating_sub(CONTEXT).max(shown);
         if lines.is_empty() || first > shown {
             lines.push(html! { small { "Line " (numbers.get(first).unwrap_or(&1)) } });
@@ -164,7 +168,7 @@ pub(super) fn difference(old: &[u8], new: &[u8]) -> Markup {
     let lines = hunks(&old, &new, &numbers);
     let (count, (shown, fitting)) = (lines.len(), widgets::within(widgets::PAGE_BYTES, &mut lines.into_iter()));
     html! {
-        pre.diff { (shown) }
+        @if count > 0 { pre.diff { (shown) } } @else { p.muted { "The values differ only in a line break." } }
         @if (fitting as usize) < count || old.len().max(new.len()) == MAX_COMPARED_LINES { p.muted { "There may be further differences." } }
     }
 }
@@ -187,5 +191,7 @@ mod tests {
         assert_eq!(compared("abcdefgh", "bcdefg"), "@1-abcdefg-h");
         assert_eq!(compared("abcdefghi", "bcdefgh"), "@1-abcd@5fgh-i");
         assert_eq!(compared("a", ""), "@1-a");
+        let long = "abcdefg".repeat(400);
+        assert_eq!(compared(&long, &format!("X{long}")), "@1+XabcThere may be further differences.");
     }
 }

@@ -84,7 +84,7 @@ async fn forward((method, path, mut body): HttpRequest, state: &State) -> Result
     let is_excused =
         forwarded.1.to_string().contains("muster migrate") || path == "txn" && !text.contains("KV") || path == "coordinate/update";
     if !succeeds(&forwarded) && !is_excused && succeeds(&request(OLD, method.clone(), &path, &body).await?) {
-        world::with(|w| w.fail("V5-same-responses", format!("{forwarded:?} only through the new cluster: {method} {path} {text}")));
+        return Err(format!("{method} {path} {text} gets {forwarded:?} only through the new cluster"));
     }
     Ok(())
 }

@@ -40,7 +40,11 @@ fn issuer_url() -> String {
 }
 
 async fn create_methods(issuer: &Value) -> Result<[&'static str; 3], String> {
-    let jwt = |source: &str| json!({source: issuer_url(), "BoundAudiences": ["muster"], "ClaimMappings": {"sub": "sub"}, "ListClaimMappings": {"groups": "groups"}});
+    let jwt = |source: &str| {
+        json!({
+            source: issuer_url(), "BoundAudiences": ["muster"], "ClaimMappings": {"sub": "sub"}, "ListClaimMappings": {"groups": "groups"},
+        })
+    };
     let reviewer = json!({"Host": issuer_url(), "CACert": issuer["ca"], "ServiceAccountJWT": issuer["signers"][0]["jwt"]});
     let methods = [
         ("jwks", "jwt", jwt("JWKSURL"), "ops in list.groups", "${value.sub}"),

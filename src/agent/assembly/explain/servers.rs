@@ -239,6 +239,10 @@ impl<R: Runtime> Agent<R> {
         for server in servers.iter() {
             let contact = peers.get(&server.id).and_then(|peer| peer.last_contact);
             vitals.in_contact.extend(contact.filter(|age| *age < self.config().raft.max_round_trip()).map(|_| server.name.to_string()));
+            // A new leader knows nothing of the log of a server that has not answered it.
+            if peers.get(&server.id).is_none_or(|peer| peer.matched.is_none()) {
+                vitals.lags.remove(server.name.as_str());
+            }
             vitals.too_old.extend((server.format < format).then(|| server.name.to_string()));
         }
         ServerVitals { load: self.load_counters(metrics), pending_fsync: raft.pending_fsync(), ..vitals }
