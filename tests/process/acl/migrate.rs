@@ -267,7 +267,11 @@ fn without_downtime(both: &TwoClusters) {
     both.under_load(|| {
         follow(moves, "migrate switch");
         assert!(both.new.prints(ROOT, "migrate abort", &[]).contains("-back NAME': n5."));
-        follow(&commands("Before the switch"), "No host is left");
+        commands("Before the switch").iter().for_each(|line| both.run(line));
+        // Consul's leader may notice a returning agent only at its next reconciliation, once a minute.
+        let is_noticed = || both.old[0].has("/v1/health/node/n5", "serfHealth");
+        eventually("Consul has noticed n5", LONG + Duration::from_secs(60), is_noticed, || both.old[0].said());
+        both.await_advice("No host is left");
         assert!(!both.old[0].has("/v1/catalog/nodes", "n4"));
         follow(begin, "migrate host n5");
         follow(moves, "migrate switch");
@@ -279,6 +283,39 @@ fn without_downtime(both: &TwoClusters) {
     assert_eq!([ROOT, &both.app].map(|token| both.old[0].ask(token, "PUT /v1/kv/a", "").status), [403; 2]);
     assert!(both.new.has("/v1/catalog/nodes", "ext") && !both.new.has("/v1/catalog/nodes", "migrate-origin"));
     both.refuses("migrate abort", "the switch is done");
+}
+
+/// A relay holds the snapshot back, so the switch stays between the fence and the activation.
+fn abort_behind_the_fence(both: &TwoClusters) {
+    let (old, relay) = (&both.old[0], format!("{}:8500", both.site.address(9)));
+    crate::process::slow_link::relay(
+        &relay,
+        old.http.clone(),
+        |bytes| if bytes.starts_with(b"GET /v1/snapshot") { LONG } else { Duration::ZERO },
+    );
+    let mover = string(&old.must(ROOT, "PUT /v1/acl/token", &json!({"Policies": [{"Name": "global-management"}]}))["SecretID"]);
+    old.until("it has applied the token", || old.ask(&mover, "GET /v1/agent/self", "").status == 200);
+    both.new.prints(ROOT, &format!("migrate start -consul-addr={relay} -consul-token={mover}"), &[]);
+    both.await_advice("migrate host n5");
+    let writes = || [ROOT, &both.app].map(|token| old.ask(token, "PUT /v1/kv/a", "").status);
+    both.new.must(ROOT, "PUT /v1/operator/migration/switch?force=true", NOTHING);
+    both.new.until("the fence is set", || writes() == [403; 2]);
+    both.new.prints(ROOT, "migrate abort", &[]);
+    both.new.until("the fence is lifted", || writes() == [200; 2]);
+    for list in ["policies", "tokens"] {
+        assert!(!old.must(ROOT, &format!("GET /v1/acl/{list}"), NOTHING).to_string().contains("fence"), "{list}");
+    }
+}
+
+#[test]
+fn an_abort_lifts_the_fence() {
+    abort_behind_the_fence(&TwoClusters::start("migrate-abort", MUSTER.into()));
+}
+
+#[test]
+fn real_consul_gets_its_rights_back_after_an_abort() {
+    let Some(consul) = crate::skip::program(&["consul"]) else { return };
+    abort_behind_the_fence(&TwoClusters::start("migrate-consul-abort", consul));
 }
 
 #[test]
