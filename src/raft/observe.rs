@@ -30,6 +30,9 @@ pub trait Observer: Send + Sync {
     /// A snapshot replaced all entries up to `index`.
     fn installed(&self, term: u64, index: Index, state: &State);
 
+    /// A snapshot of `index` is about to be written, with the voters of the entry at `configuration`.
+    fn snapshotting(&self, _index: Index, _configuration: Index) {}
+
     /// This server is about to grant its vote to `candidate` in `term`.
     fn voted(&self, term: u64, candidate: NodeId);
 }

@@ -168,6 +168,9 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<R> {
+        if let Some(observer) = &self.observer {
+            observer.snapshotting(index_of::<R>(&self.last), index_of::<R>(self.membership.log_id()));
+        }
         SnapshotBuilder { meta: self.meta(), state: self.state.clone(), snapshots: self.snapshots.clone(), meters: self.meters() }
     }
 

@@ -186,6 +186,10 @@ impl Observer for ServerObserver {
         self.records.with(|r| r.installed.push(installed));
     }
 
+    fn snapshotting(&self, index: Index, configuration: Index) {
+        self.check_configuration(configuration, index);
+    }
+
     fn voted(&self, term: u64, candidate: NodeId) {
         world::try_with(|w| w.note(Topic::Vote, format!("{} grants its vote in term {term}", self.host)));
         self.records.with(|r| r.votes.push(Granted { at: now(), voter: self.host, disk: self.disk, term, candidate }));
