@@ -22,6 +22,18 @@ pub struct Part {
     pub words: String,
 }
 
+impl Part {
+    pub(crate) fn of(history: &History, at: usize) -> Part {
+        Part { operation: history.operations[at].clone(), at, words: label(&history.operations[at]) }
+    }
+
+    pub(crate) fn row(&self) -> Row<'_> {
+        let Part { operation, words, .. } = self;
+        let client = Some(operation.client).filter(|client| *client != INITIAL_CLIENT);
+        Row { client, asked: &operation.asked, words: words.clone(), invoked: operation.invoked, returned: operation.returned() }
+    }
+}
+
 /// Operations without a legal order, minimized as far as the budget allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counterexample {
@@ -65,8 +77,7 @@ pub(crate) fn explain(history: &History, problem: &Problem, found: Excerpt, budg
     }
     let stuck = steps.iter().rposition(|step| step.need == Need::Required).unwrap_or(0) as u32;
     let deepest = deepest.unwrap_or(Deepest { placed: Vec::new(), stuck });
-    let part = |at: &usize| Part { operation: history.operations[*at].clone(), at: *at, words: label(&history.operations[*at]) };
-    let mut parts: Vec<Part> = sources.iter().map(part).collect();
+    let mut parts: Vec<Part> = sources.iter().map(|at| Part::of(history, *at)).collect();
     parts.sort_by_key(|part| (part.operation.invoked, part.at));
     let place = |step: u32| {
         let at = steps[step as usize].source;
@@ -96,15 +107,8 @@ impl std::fmt::Display for Counterexample {
             1 => writeln!(f, "key {key}: no order explains the answer of this operation")?,
             _ => writeln!(f, "key {key}: no order of these {count} operations explains every answer")?,
         }
-        let rows = self.parts.iter().map(|Part { operation, words, .. }| Row {
-            client: Some(operation.client).filter(|client| *client != INITIAL_CLIENT),
-            asked: &operation.asked,
-            words: words.clone(),
-            invoked: operation.invoked,
-            returned: operation.returned(),
-        });
         let remark = (self.useless > 0).then(|| format!("other writes that could come in between do not help ({})", self.useless));
-        let listing = Listing { rows: rows.collect(), longest: &self.longest, stuck: self.stuck, remark };
+        let listing = Listing { rows: self.parts.iter().map(Part::row).collect(), longest: &self.longest, stuck: self.stuck, remark };
         f.write_str(&listing.render(|at| moment(at, self.clock)))
     }
 }

@@ -96,6 +96,16 @@ pub struct Row<'a> {
     pub returned: Option<Nanos>,
 }
 
+impl Row<'_> {
+    /// The operation, its client and its times.
+    pub fn line(&self, moment: impl Fn(Nanos) -> String) -> String {
+        let until = self.returned.map_or_else(String::new, |at| format!(" {}", moment(at)));
+        let asked = if self.asked.is_empty() { String::new() } else { format!(" at {}", printable(self.asked)) };
+        let place = self.client.map(|client| format!("client {client}{asked}, {} ..{until}", moment(self.invoked)));
+        format!("{:<34} {}", self.words, place.as_deref().unwrap_or("before all others"))
+    }
+}
+
 /// Operations without a legal order.
 pub struct Listing<'a> {
     /// Sorted by invocation.
@@ -124,10 +134,7 @@ impl Listing<'_> {
             let _ = writeln!(out, "  client {client:<4} {}", lane(&rows, client).trim_end());
         }
         for (at, row) in rows.iter().enumerate() {
-            let until = row.returned.map_or_else(String::new, |at| format!(" {}", moment(at)));
-            let asked = if row.asked.is_empty() { String::new() } else { format!(" at {}", printable(row.asked)) };
-            let place = row.client.map(|client| format!("client {client}{asked}, {} ..{until}", moment(row.invoked)));
-            let _ = writeln!(out, "  {:>2}  {:<34} {}", letter(at), row.words, place.as_deref().unwrap_or("before all others"));
+            let _ = writeln!(out, "  {:>2}  {}", letter(at), row.line(&moment));
         }
         out.extend(self.remark.iter().map(|remark| format!("  {remark}\n")));
         let name = |at: &usize| letter(listed.range(..*at).count());

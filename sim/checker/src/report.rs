@@ -121,7 +121,7 @@ impl fmt::Display for Report {
         writeln!(f, "{verdict}: {operations} on {keys}, {}", counted(self.steps as usize, "search step"))?;
         writeln!(f, "{}", self.in_plain_words())?;
         if let Some(broken) = &self.broken {
-            writeln!(f, "{broken}")?;
+            write!(f, "{broken}\n{}", broken.listing())?;
         }
         for key in &self.undecided {
             writeln!(f, "undecided: key {}", printable(key))?;

@@ -3,7 +3,7 @@
 use crate::Table;
 use crate::history::{Action, History, Index, Nanos, Operation, Outcome, Verb};
 use crate::lanes::{counted, printable};
-use crate::witness::{Broken, Law};
+use crate::witness::{Broken, Law, broken};
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -24,7 +24,7 @@ pub fn invented(history: &History) -> Option<Broken> {
                     "client {}'s stale read of {} shows {}, which nobody had written",
                     operation.client, operation.key, found.value
                 );
-                Broken { law: Law::IndexHonesty, says, operation: position, at: operation.invoked }
+                broken(history, position, Law::IndexHonesty, says)
             })
         },
     )

@@ -49,7 +49,7 @@ impl Violation {
     pub fn of_history(report: &Report) -> Option<Violation> {
         let picture = report.counterexample.as_ref().map(|example| format!("\n{example}")).unwrap_or_default();
         let (id, message, at) = match (&report.broken, &report.counterexample) {
-            (Some(broken), _) => (broken.law.id(), broken.says.clone(), broken.at),
+            (Some(broken), _) => (broken.law.id(), format!("{}\n{}", broken.says, broken.listing().trim_end()), broken.at),
             (None, Some(example)) => {
                 let stuck = &example.parts[example.stuck].operation;
                 let message = format!("the operations on {} are NOT linearizable: no order explains their answers", example.key);

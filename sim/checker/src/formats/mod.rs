@@ -130,7 +130,11 @@ impl Recording {
         report.operations -= history.operations.iter().filter(|operation| operation.client == INITIAL_CLIENT).count();
         report.broken = report.broken.or_else(|| crate::stale::invented(history));
         if let Some(broken) = &mut report.broken {
-            broken.says = broken.says.replacen(&label(&history.operations[broken.operation]), &self.words_of(broken.operation), 1);
+            broken.clock = self.clock;
+            for part in &mut broken.parts {
+                broken.says = broken.says.replacen(&part.words, &self.words_of(part.at), 1);
+                (part.operation, part.words) = (self.history.operations[part.at].clone(), self.words_of(part.at));
+            }
         }
         if let Some(example) = &mut report.counterexample {
             example.clock = self.clock;

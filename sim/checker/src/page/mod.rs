@@ -166,7 +166,9 @@ impl Page {
 
     /// Adds a bar for each operation of a history, in its order and in the colours of its report.
     pub fn add_history(&mut self, history: &History, report: &Report) {
-        let involved: BTreeSet<usize> = report.counterexample.iter().flat_map(|it| &it.parts).map(|part| part.at).collect();
+        // The two checks may fail far apart, and the page zooms in on one place.
+        let parts = report.counterexample.as_ref().map(|it| &it.parts).or(report.broken.as_ref().map(|it| &it.parts));
+        let involved: BTreeSet<usize> = parts.into_iter().flatten().map(|part| part.at).collect();
         let outdated: BTreeSet<usize> = Staleness::of(history).outdated.into_iter().map(|(_, at)| at).collect();
         for (at, operation) in history.operations.iter().enumerate() {
             let shade = match operation.outcome {

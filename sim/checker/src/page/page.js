@@ -2,7 +2,7 @@
 const element = (id) => document.getElementById(id);
 const run = JSON.parse(element("run").textContent);
 const SHADES = {
-  answered: ["#8fcf9b", "answered"], unjudged: ["#9fd8d8", "answered, not checked"], outdated: ["#b08fd8", "out of date"],
+  answered: ["#8fcf9b", "answered"], unjudged: ["#9fd8d8", "answered, not checked for linearizability"], outdated: ["#b08fd8", "out of date"],
   failed: ["#b4b9c1", "had no effect"], unknown: ["#f2d16b", "outcome unknown"], undecided: ["#d8c7a0", "undecided"],
   follower: ["#e9ecf1", "follower"], candidate: ["#f0b6dc", "candidate"], leader: ["#7fb0ea", "leader"],
   paused: ["#7d8794", "paused"], down: ["#262c35", "down"], fault: ["#f6cdb9", "fault"],
@@ -76,7 +76,7 @@ function drawAxis(axis, g, height) {
   for (let at = Math.ceil((from + run.first % step) / step) * step - run.first % step; at <= to; at += step) {
     box(g, "#e3e6ea", x(at), 0, 1, height);
     box(axis, "#4a5563", x(at), 2, 1, 16);
-    axis.fillText(moment(at, step), x(at) + 4, 10);
+    if (x(at) + 4 + textWidth(moment(at, step)) <= width()) axis.fillText(moment(at, step), x(at) + 4, 10);
   }
 }
 

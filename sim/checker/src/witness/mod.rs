@@ -14,8 +14,10 @@ mod writers;
 
 pub use log::{Change, Coverage, Log, Written};
 
-use super::history::{History, Nanos, Operation};
+use super::history::{Clock, History, Nanos, Operation};
 use crate::Index;
+use crate::counterexample::Part;
+use crate::lanes::{moment, printable};
 use position::{Place, Positions};
 use std::fmt;
 
@@ -58,6 +60,26 @@ pub struct Broken {
     pub operation: usize,
     /// When that operation was invoked.
     pub at: Nanos,
+    /// The operations that the description names, in order of invocation.
+    pub parts: Vec<Part>,
+    /// The unit of the times.
+    pub clock: Clock,
+}
+
+impl Broken {
+    /// Adds another operation that the description names.
+    fn naming(mut self, history: &History, other: Option<usize>) -> Broken {
+        self.parts.extend(other.map(|at| Part::of(history, at)));
+        self.parts.sort_by_key(|part| (part.operation.invoked, part.at));
+        self
+    }
+
+    /// A line for each of [`parts`](Self::parts), with its key, client and times.
+    pub fn listing(&self) -> String {
+        let line =
+            |part: &Part| format!("      {}, key {}\n", part.row().line(|at| moment(at, self.clock)), printable(&part.operation.key));
+        self.parts.iter().map(line).collect()
+    }
 }
 
 impl fmt::Display for Broken {
@@ -115,6 +137,7 @@ fn settle(history: &History, positions: &Positions<'_>, at: usize, floor: Floor)
         let by = floor.by.map(|by| format!("{} was answered at index {}", told(&history.operations[by]), floor.index));
         let by = by.unwrap_or_else(|| "the beginning".to_owned());
         broken(history, at, Law::RealTime, format!("{} stands at index {stands}, but before it was asked, {by}", told(operation)))
+            .naming(history, floor.by)
     };
     match positions.place(at) {
         Place::Anywhere => Ok(0),
@@ -128,8 +151,15 @@ fn settle(history: &History, positions: &Positions<'_>, at: usize, floor: Floor)
     }
 }
 
-fn broken(history: &History, operation: usize, law: Law, says: String) -> Broken {
-    Broken { law, says, operation, at: history.operations[operation].invoked }
+pub(crate) fn broken(history: &History, operation: usize, law: Law, says: String) -> Broken {
+    Broken {
+        law,
+        says,
+        operation,
+        at: history.operations[operation].invoked,
+        parts: vec![Part::of(history, operation)],
+        clock: Clock::Time,
+    }
 }
 
 fn told(operation: &Operation) -> String {

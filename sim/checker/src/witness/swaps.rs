@@ -24,8 +24,9 @@ pub fn check(history: &History, writers: &Writers) -> Result<(), Broken> {
         for (above, swap) in of_key.iter().zip(&of_key[1..]) {
             let other = if above.1 == swap.1 { Some(above.3) } else { (first.2 < history.operations[swap.3].invoked).then_some(first.3) };
             if let Some(other) = other {
-                let [one, other] = [swap.3, other].map(|at| told(&history.operations[at]));
-                return Err(broken(history, swap.3, Law::CasHonesty, format!("{one} took effect on {}, although {other} had", swap.0)));
+                let [one, rival] = [swap.3, other].map(|at| told(&history.operations[at]));
+                let says = format!("{one} took effect on {}, although {rival} had", swap.0);
+                return Err(broken(history, swap.3, Law::CasHonesty, says).naming(history, Some(other)));
             }
             first = if swap.2 < first.2 { *swap } else { first };
         }

@@ -36,6 +36,8 @@ fn a_read_below_what_was_answered_before_is_stale_even_on_another_key() {
     let broken = verify_with(&stale, &Log::whole(&log)).unwrap_err();
     assert_eq!(broken.law, Law::RealTime, "b overwrote at 6, y's answer at 7 came before the read");
     assert!(broken.says.contains("put c was answered at index 7"), "{broken}");
+    let report = crate::check(&stale, Some(&Log::whole(&log)), Default::default()).to_string();
+    assert!(report.contains("client 1, 31ns .. 40ns, key y\n") && report.contains("client 2, 50ns .. 60ns, key x\n"), "{report}");
 }
 
 #[test]
