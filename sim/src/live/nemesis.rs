@@ -9,6 +9,7 @@ use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal, test_kill_process};
 use std::ops::Range;
+use std::time::Duration;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +26,9 @@ words!(LiveFault, "a nemesis"; "kill" => Kill, "pause" => Pause, "partition" => 
 
 const CALM_MS: Range<u64> = 1_500..4_000;
 const FAULT_MS: Range<u64> = 3_000..6_000;
+/// Consul's default timers take up to 15 s to replace a leader.
+const MAX_ELECTION: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A process that the user named. It is held by a pidfd, so that no signal reaches a later process with its ID.
 pub struct GivenServer {
@@ -98,9 +102,26 @@ pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) {
     }
 }
 
-/// Keeps an injected fault active for its duration.
-async fn last(run: &LiveRun<'_>, fault: String, rng: &mut Prng) {
+/// The one of these servers that calls itself the leader.
+async fn leader_among(run: &LiveRun<'_>, servers: impl Iterator<Item = usize>) -> Option<usize> {
+    let leaders = join_all(servers.map(|at| async move {
+        let leads = match run.settings.api {
+            Api::Consul => consul::leads(&mut run.connect(at)).await,
+            Api::Etcd => etcd::leads(&mut run.connect(at)).await,
+        };
+        leads.then_some(at)
+    }));
+    leaders.await.into_iter().flatten().next()
+}
+
+/// Keeps an injected fault active for its duration. That counts from when the `spared` servers have a leader, because
+/// a deposed leader can be wrong only after its successor has committed writes.
+async fn last(run: &LiveRun<'_>, fault: String, spared: &[usize], rng: &mut Prng) {
     run.begin_fault(fault);
+    if spared.len() > run.endpoints.len() / 2 {
+        let election = async { while leader_among(run, spared.iter().copied()).await.is_none() && run.pause(POLL_INTERVAL).await {} };
+        let _ = tokio::time::timeout(MAX_ELECTION, election).await;
+    }
     run.pause(rng.millis(FAULT_MS)).await;
     run.recording.borrow_mut().faults.last_mut().expect("it was begun").to = Some(run.now());
 }
@@ -108,18 +129,13 @@ async fn last(run: &LiveRun<'_>, fault: String, rng: &mut Prng) {
 async fn strike_own(run: &LiveRun<'_>, servers: &mut Servers, harm: LiveFault, turn: usize, rng: &mut Prng) -> Result<(), String> {
     servers.all_run()?;
     let count = run.endpoints.len();
-    let leads = join_all((0..count).map(|at| async move {
-        match run.settings.api {
-            Api::Consul => consul::leads(&mut run.connect(at)).await,
-            Api::Etcd => etcd::leads(&mut run.connect(at)).await,
-        }
-    }));
-    let leader = leads.await.iter().position(|leads| *leads);
+    let leader = leader_among(run, 0..count).await;
     let first = leader.filter(|_| turn == 0 || rng.chance(500_000)).unwrap_or_else(|| rng.below(count as u64) as usize);
     let minority: Vec<usize> = (first..=first + rng.below((count as u64 - 1).max(2) / 2) as usize).map(|at| at % count).collect();
     let name = |at: &usize| format!("{}{}", run.endpoints[*at].name, if Some(*at) == leader { " (leader)" } else { "" });
+    let spared: Vec<usize> = (0..count).filter(|at| !minority.contains(at)).collect();
     servers.harm(harm, &minority)?;
-    last(run, format!("{} {}", harm.word(), minority.iter().map(name).collect::<Vec<_>>().join(", ")), rng).await;
+    last(run, format!("{} {}", harm.word(), minority.iter().map(name).collect::<Vec<_>>().join(", ")), &spared, rng).await;
     servers.heal(harm, &minority)
 }
 
@@ -145,7 +161,7 @@ async fn strike_given(
         }
         LiveFault::Pause => {
             processes[at].signal(Signal::STOP)?;
-            last(run, fault, rng).await;
+            last(run, fault, &[], rng).await;
             processes[at].signal(Signal::CONT)
         }
         LiveFault::Partition => unreachable!("it is refused for a cluster that runs already"),
