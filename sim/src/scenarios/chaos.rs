@@ -106,7 +106,7 @@ pub(super) async fn await_returns(cluster: &Cluster<RealAgent>, plan: &Plan) {
     }
 }
 
-fn violations(checked: &CheckResult) -> Vec<Violation> {
+pub(super) fn violations(checked: &CheckResult) -> Vec<Violation> {
     // The servers' apply order was verified against every response and against real time, so a legal order exists. If
     // the search gives up, only the cross-check is missing.
     let counts = checked.report.verdict() != Verdict::Unknown;

@@ -15,6 +15,7 @@ pub mod follower_reads;
 pub mod fresh_proof;
 pub mod gossip_scale;
 pub mod hello;
+pub mod in_doubt;
 pub mod joining;
 pub mod locks;
 pub mod migrate;
@@ -40,7 +41,7 @@ use crate::checker::{self, Action, History, Operation};
 use crate::harness::run::{ViewOptions, simulate_with};
 use crate::harness::{Findings, RealAgent, Report};
 use crate::plan::planted::Planted;
-use crate::plan::{FaultKind, FaultProfile, Logs, Plan, Protection, ScenarioOverrides};
+use crate::plan::{FaultKind, FaultProfile, Job, Logs, Plan, Protection, ScenarioOverrides};
 use crate::record::{Entry, Violation};
 use crate::scenarios::federation::{WanFault, federation};
 use crate::scenarios::promise::forgotten_promise;
@@ -117,6 +118,9 @@ pub const ALL: &[Scenario] = &[
         .about("concurrent consistent reads over slow links: each must wait for a round trip that began after it"),
     with_script("follower-reads", |_| Box::pin(async { second_leaders(&follower_reads::follower_reads().await) }))
         .about("every server is read while a key changes, entries are applied late and a server is cut off: reads must be linearizable"),
+    with_script("in-doubt", |_| Box::pin(in_doubt::in_doubt()))
+        .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
+        .about("a leader fails with writes in flight, and returns before they time out: none may be applied twice"),
     with_script("suspended", |_| Box::pin(suspended()))
         .about("a leader's host is suspended until another is elected: on resume its lease must have expired"),
     with_script("comeback", |_| Box::pin(catalog::comeback()))
@@ -224,7 +228,9 @@ impl Scenario {
     pub fn plan(&self, seed: u64) -> Plan {
         let plan = Plan::generate(self.name, seed, self.profile, &self.overrides);
         let Some(planted) = self.planted else { return plan };
-        Plan { planted: Some(planted.name), protection: Vec::new(), ..plan }
+        // The requests of these clients were generated for the plan's protections.
+        let protection = if plan.programs.iter().any(|program| program.job == Job::Client) { plan.protection } else { Vec::new() };
+        Plan { planted: Some(planted.name), protection, ..plan }
     }
 
     /// Runs the plan of a seed.

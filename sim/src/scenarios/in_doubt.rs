@@ -1,0 +1,67 @@
+//! Writes whose outcome a leader never learns. Each must be applied at most once.
+//!
+//! A fault strikes the leader while writes are in flight through every agent. It ends before they time out, but often
+//! after the others have committed them and compacted their logs. The clients of `chaos` have given up by then.
+
+use super::promise::{READER, WRITER, kv_client, on_three};
+use crate::checker::{Action, Nanos};
+use crate::harness::script::until;
+use crate::harness::workload::HistoryRecorder;
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now};
+use std::time::Duration;
+
+const ROUNDS: u32 = 6;
+/// Longer than any agent holds a write.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const WARM_UP: Duration = Duration::from_millis(200);
+
+/// Runs the rounds of a seed.
+pub async fn in_doubt() -> Findings {
+    let mut plan = on_three();
+    plan.clients = vec![HostId(4)];
+    // On slow links, most of a write's time passes between its append and its commit.
+    plan.latency = Duration::from_millis(5)..Duration::from_millis(10);
+    let mut rng = Prng::new(plan.seed, "in-doubt", 0);
+    let (cluster, recorder) = (Cluster::<RealAgent>::start(&plan), HistoryRecorder::new());
+    for round in 0..ROUNDS {
+        KernelWait::after(Duration::from_secs(3)).await;
+        until(TIMEOUT, || cluster.leader().is_some()).await;
+        let Some(leader) = cluster.leader() else { return Findings::of_script("R12-liveness", Err("there is no leader".to_owned())) };
+        let (at, lasts) = (FaultTarget::At(leader), rng.millis(1_000..5_000));
+        let faults = [
+            Fault::Isolate(at),
+            Fault::Deafen(at),
+            Fault::ClogIn(at),
+            Fault::Freeze(at),
+            Fault::Reset(at),
+            Fault::Stop(at),
+            Fault::Crash(at, Crash::Power),
+            Fault::TransferLeader(leader),
+        ];
+        let end = now() + (WARM_UP + lasts).as_nanos() as u64;
+        let start = |(client, agent)| cluster.nodes.spawn(WRITER, write(client, agent, recorder.clone(), end));
+        let mut writers: Vec<_> = (round * 10..).zip(plan.agents()).map(start).collect();
+        writers.push(cluster.nodes.spawn(READER, write(round * 10 + 9, leader, recorder.clone(), end)));
+        KernelWait::after(WARM_UP + rng.millis(0..30)).await;
+        let fault = cluster.faults.inject(rng.pick(&faults), None);
+        KernelWait::after(lasts).await;
+        cluster.faults.heal(fault);
+        for writer in writers {
+            writer.await.expect("users' hosts have no faults");
+        }
+    }
+    let mut record = world::with(|w| w.seen.take());
+    let history = recorder.take().into_record(&mut record);
+    let violations = super::chaos::violations(&crate::invariants::check(&record, &history));
+    Findings { violations, counts: [("requests", history.operations.len() as u64)].into() }
+}
+
+async fn write(client: u32, agent: HostId, recorder: HistoryRecorder, end: Nanos) {
+    let (mut writer, key) = (kv_client(client, agent, &recorder, TIMEOUT), format!("w/{client}").into());
+    for number in (0..40).take_while(|_| now() < end) {
+        writer.single(&key, Action::Put { value: format!("{client}-{number}").into() }).await;
+    }
+}
