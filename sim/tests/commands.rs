@@ -186,6 +186,24 @@ fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_runs_the_same() {
 }
 
 #[test]
+fn every_client_of_a_plan_has_its_own_name_and_lane() {
+    for scenario in ["catalog", "locks", "changes", "everything"] {
+        let text = sim(&format!("replay 2 --scenario {scenario} --until 3s --html {scenario}.html"), 0);
+        assert!(text.contains("client 1 asked") && !text.contains("n101 asked"), "{text}");
+        assert!(lanes_with(&page(&format!("{scenario}.html")), "unjudged").contains("client 1"), "{scenario}");
+    }
+    assert!(page("everything.html")["lanes"].to_string().contains(r#"["n21","in dc2"]"#));
+}
+
+#[test]
+fn an_explanation_includes_what_happened_while_the_wrong_request_was_in_flight() {
+    // One of the example's three reads goes to the deposed leader.
+    write_example("in-flight.plan", &[0, 1, 2].map(|tenth| format!("fault 6.{tenth}002s for 10ms duplicate 1 ppm\n")).concat());
+    let told = sim("explain in-flight.plan", 1);
+    assert!(told.contains("fault: duplicate 1 ppm, still active"), "{told}");
+}
+
+#[test]
 fn a_scenario_is_run_with_the_users_configuration_and_held_against_its_expectations() {
     let story = "duration = \"6s\"\nseeds = 1\n[config]\nservers = [\"slow.hcl\"]\n[workload]\nrequests = [\"write\", \"dns\"]\n\
                  [[zone]]\nname = \"a\"\nservers = 3\nclients = 1\n[[fault]]\nat = \"1s\"\nfor = \"5s\"\nwhat = \"freeze leader\"\n";
@@ -201,5 +219,6 @@ fn a_scenario_is_run_with_the_users_configuration_and_held_against_its_expectati
     let page = page("story.html");
     assert!(page["title"] == "story.toml: as expected" && page["text"].as_str().unwrap().contains("time to a new leader"));
     assert!(lanes_with(&page, "answered").contains("zone a, write") && lanes_with(&page, "unjudged").contains("zone a, dns"));
+    assert!(lanes_with(&page, "outdated").contains("zone a, dns"), "DNS still names the frozen server");
     assert!(lanes_with(&page, "paused").len() == 1 && lanes_with(&page, "paused") == lanes_with(&page, "fault"));
 }

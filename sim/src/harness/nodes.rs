@@ -68,6 +68,11 @@ impl Nodes {
         JoinHandle::spawn_on(&node, task)
     }
 
+    /// Runs a plan's client, given by its number and its host.
+    pub fn spawn_client(&self, (number, host): (u32, HostId), task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.spawn(host, super::workload::CLIENT.scope(number, task))
+    }
+
     /// The current state of a host.
     pub fn condition(&self, host: HostId) -> Condition {
         self.lock()[&host].condition

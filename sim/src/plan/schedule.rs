@@ -1,7 +1,7 @@
 //! Iterates over a client's operations in virtual time.
 
 use super::{Plan, Program, Step};
-use crate::record::Prng;
+use crate::record::{HostId, Prng};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use std::sync::Arc;
@@ -27,6 +27,11 @@ impl Schedule {
     /// The client whose operations these are.
     pub fn program(&self) -> &Program {
         &self.plan.programs[self.program]
+    }
+
+    /// The client's number and host.
+    pub fn client(&self) -> (u32, HostId) {
+        (self.program().number, self.program().machine)
     }
 
     /// The client's own random stream.

@@ -54,22 +54,25 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
     let named: BTreeSet<String> = names(if violation.id == "K1-linearizable" { &violation.message } else { sentence });
     let shares =
         |text: &str| names(text).iter().filter(|name| named.iter().any(|it| *name == it || name.ends_with(&format!("/{it}")))).count();
+    // A wrong response may be caused at any time while its request is in flight.
+    let request = report.footprint.journal.iter().find(|entry| entry.topic == Topic::Request && entry.at == violation.at);
+    let end = request.map_or(violation.at, |request| request.until);
     let mut faults = Vec::new();
-    for injected in report.footprint.injected.iter().filter(|injected| injected.from <= violation.at) {
-        let lasted =
-            injected.to.filter(|to| *to <= violation.at).map(|to| Duration::from_millis((to - injected.from + 500_000) / 1_000_000));
-        let end = lasted.map_or_else(|| "still active".to_owned(), |lasted| format!("for {}", lasted.words()));
-        let text = format!("fault: {}, {end}", injected.fault.words());
+    for injected in report.footprint.injected.iter().filter(|injected| injected.from <= end) {
+        let lasted = injected.to.filter(|to| *to <= end).map(|to| Duration::from_millis((to - injected.from + 500_000) / 1_000_000));
+        let state = lasted.map_or_else(|| "still active".to_owned(), |lasted| format!("for {}", lasted.words()));
+        let text = format!("fault: {}, {state}", injected.fault.words());
         faults.push((usize::from(lasted.is_none()) + shares(&text).min(1), injected.from, text));
     }
     let weight = |entry: &JournalEntry| match entry.topic {
-        // A violation has the time of the request that shows it.
-        Topic::Request => shares(&entry.text) + usize::from(entry.at == violation.at) * named.len(),
+        // A violation has the time of the request that shows it, or of the response.
+        Topic::Request => shares(&entry.text) + usize::from([entry.at, entry.until].contains(&violation.at)) * (named.len() + 1),
         Topic::Cluster => usize::from(entry.text.contains(" leads term ")),
         Topic::Fault | Topic::Script | Topic::Vote | Topic::Log => 0,
     };
     let of = |topic: Topic| {
-        let before = report.footprint.journal.iter().filter(move |entry| entry.topic == topic && entry.at <= violation.at);
+        let end = if topic == Topic::Request { violation.at } else { end };
+        let before = report.footprint.journal.iter().filter(move |entry| entry.topic == topic && entry.at <= end);
         before.map(|entry| (weight(entry), entry.at, entry.text.clone()))
     };
     faults.extend(of(Topic::Script));

@@ -25,6 +25,8 @@ pub enum Topic {
 pub struct JournalEntry {
     /// When the event began, in virtual time.
     pub at: u64,
+    /// When it ended.
+    pub until: u64,
     /// The category.
     pub topic: Topic,
     /// A description of the event.
@@ -46,7 +48,7 @@ impl World {
         if topic == Topic::Script {
             super::timeline::scripted(self, at, &text);
         }
-        self.journal.push(JournalEntry { at, topic, text });
+        self.journal.push(JournalEntry { at, until: self.now(), topic, text });
     }
 
     /// Records a violation of the invariant `id`.

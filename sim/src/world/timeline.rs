@@ -83,6 +83,9 @@ pub fn role(world: &mut World, host_id: HostId, role: RaftRole, term: u64) {
     };
     let (now, lane, text) = (world.now(), lane(world, host_id), format!("{word}, term {term}"));
     let Some(Timeline { page, roles, .. }) = &mut world.timeline else { return };
+    if let Some(datacenter) = world.settings.get(&host_id).and_then(|settings| settings.get("datacenter")?.as_str()) {
+        page.captions.entry(lane.clone()).or_insert_with(|| format!("in {datacenter}"));
+    }
     if let Some(last) = roles.get(&host_id).map(|at| &mut page.bars[*at]).filter(|last| last.to.is_some_and(|seen| now - seen < UNSEEN)) {
         last.to = Some(now);
         if last.text == text {

@@ -16,6 +16,11 @@ use std::time::Duration;
 /// The agents' HTTP port.
 pub const HTTP_PORT: u16 = 8500;
 
+tokio::task_local! {
+    /// The number of the plan's client that this task runs. Its connections are named after it.
+    pub static CLIENT: u32;
+}
+
 /// A complete HTTP response.
 #[derive(Debug, Clone)]
 pub struct Reply {
@@ -101,7 +106,7 @@ impl Connection {
 
     /// Like [`new`](Self::new), to any HTTP server.
     pub fn to_port(to: HostId, port: u16) -> Connection {
-        Connection { to, port, client: None, open: None }
+        Connection { to, port, client: CLIENT.try_with(|client| *client).ok(), open: None }
     }
 
     /// Names the sender `client N` in the journal and on the page, as the checker does, instead of by its host.

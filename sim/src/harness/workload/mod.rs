@@ -13,7 +13,7 @@ pub mod txn;
 mod user;
 
 pub use client::{KvClient, RequestResult};
-pub use connection::{Connection, NextChunk, NoReply, Reply, ResponseStream};
+pub use connection::{CLIENT, Connection, NextChunk, NoReply, Reply, ResponseStream};
 pub use generate::{PREFIX, generate_steady_users, generate_users};
 pub use recording::{HistoryRecorder, HistoryRecording};
 pub use trial::trials;

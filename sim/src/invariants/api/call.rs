@@ -123,7 +123,8 @@ impl ApiCall {
         let request = format!("{} {}?{} {}", self.method, self.url.path, params.join("&"), shown(&self.body));
         let response = |it: &Arc<ApiResponse>| format!("{} at index {} {}", it.status, it.index, shown(&it.body.to_string()));
         let (response, took) = (self.response.as_ref().map_or("nothing".into(), response), (self.time.end - self.time.start) / 1_000_000);
-        let message = format!("{why}\n    request to {}: {request}\n    response after {took} ms: {response}", self.agent);
+        let ApiCall { method, url: Url { path, .. }, agent, .. } = self;
+        let message = format!("{method} {path} at {agent}: {why}\n    request: {request}\n    response after {took} ms: {response}");
         Violation { id, message, at: self.time.end }
     }
 }

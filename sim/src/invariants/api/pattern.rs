@@ -38,7 +38,8 @@ impl ModelResponse {
 
 impl fmt::Display for ModelResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.status, shown(&self.body.as_ref().map(Value::to_string).unwrap_or_default()))
+        write!(f, "status {}", self.status)?;
+        self.body.iter().try_for_each(|body| write!(f, " and {}", shown(&body.to_string())))
     }
 }
 

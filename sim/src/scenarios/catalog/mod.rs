@@ -22,7 +22,7 @@ use crate::checker::History;
 use crate::harness::cluster::Sidecar;
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::catalog::observed::CatalogObservations;
-use crate::plan::Plan;
+use crate::plan::{Job, Plan};
 use crate::record::{Entry, Violation};
 use crate::world::runtime::disk::FsyncMode;
 use crate::world::runtime::{JoinHandle, KernelWait, Sim};
@@ -70,11 +70,12 @@ fn start(cluster: &Cluster<RealAgent>, plan: &Arc<CatalogPlan>, recorder: &Catal
     let users = &plan.base.users;
     let mut programs = Vec::new();
     for number in 0..plan.instances.len() {
-        programs.push(cluster.nodes.spawn(plan.machines[number], deploy::deploy(number, plan.clone(), recorder.clone())));
+        programs.push(cluster.nodes.spawn_client(plan.machines[number], deploy::deploy(number, plan.clone(), recorder.clone())));
     }
-    programs.push(cluster.nodes.spawn(users[0], deploy::meddle(plan.clone(), recorder.clone())));
+    let meddler = plan.base.programs.iter().find(|program| program.job == Job::Meddler).map_or(0, |program| program.number);
+    programs.push(cluster.nodes.spawn_client((meddler, users[0]), deploy::meddle(plan.clone(), recorder.clone())));
     for (number, watcher) in plan.watchers.iter().enumerate() {
-        programs.push(cluster.nodes.spawn(watcher.machine, watch::watch(number, plan.clone(), recorder.clone())));
+        programs.push(cluster.nodes.spawn_client((watcher.number, watcher.machine), watch::watch(number, plan.clone(), recorder.clone())));
     }
     for (number, machine, asked) in &plan.resolvers {
         programs.push(cluster.nodes.spawn(*machine, names::resolve(*number, *asked, plan.clone(), recorder.clone())));

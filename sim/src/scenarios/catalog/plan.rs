@@ -65,8 +65,8 @@ pub struct CatalogPlan {
     pub base: Arc<Plan>,
     /// All instances that are ever registered on agents.
     pub instances: Vec<Instance>,
-    /// The host of each instance's client.
-    pub machines: Vec<HostId>,
+    /// The number and host of each instance's client.
+    pub machines: Vec<(u32, HostId)>,
     /// Behaviour changes of endpoints, each with its instance.
     pub behavior_changes: Vec<Timed<(usize, EndpointBehavior)>>,
     /// The pauses in heartbeats, by instance.
@@ -104,7 +104,7 @@ impl CatalogPlan {
             match job {
                 Job::Instance(id, service, agent, probe) => {
                     plan.instances.push(Instance { agent, id, service, probe });
-                    plan.machines.push(machine);
+                    plan.machines.push((number, machine));
                     plan.silences.push(Vec::new());
                     plan.orders.push(Vec::new());
                 }

@@ -76,11 +76,11 @@ fn start(
     recorder: &HistoryRecorder,
 ) -> Vec<crate::world::runtime::JoinHandle<()>> {
     let (nodes, keys) = (&cluster.nodes, plan.keys());
-    let start = |schedule: Schedule| match (schedule.program().machine, schedule.program().job.clone()) {
-        (machine, Job::Follower(prefix)) => nodes.spawn(machine, follower::follow(schedule, prefix, observations.clone())),
-        (machine, Job::Waiter(agent)) => nodes.spawn(machine, waiter::wait(agent, plan.clone())),
-        (machine, Job::Keeper) => nodes.spawn(machine, keeper::keep(schedule, keys.clone(), observations.clone(), recorder.clone())),
-        (machine, _) => nodes.spawn(machine, writer::write(schedule, keys.clone(), observations.clone(), recorder.clone())),
+    let start = |schedule: Schedule| match (schedule.client(), schedule.program().job.clone()) {
+        (client, Job::Follower(prefix)) => nodes.spawn_client(client, follower::follow(schedule, prefix, observations.clone())),
+        (client, Job::Waiter(agent)) => nodes.spawn_client(client, waiter::wait(agent, plan.clone())),
+        (client, Job::Keeper) => nodes.spawn_client(client, keeper::keep(schedule, keys.clone(), observations.clone(), recorder.clone())),
+        (client, _) => nodes.spawn_client(client, writer::write(schedule, keys.clone(), observations.clone(), recorder.clone())),
     };
     Schedule::all(plan).map(start).collect()
 }

@@ -32,8 +32,7 @@ struct Writer {
 
 /// Runs a writer.
 pub async fn write(mut schedule: Schedule, keys: Vec<Arc<str>>, observations: ChangesRecorder, recorder: HistoryRecorder) {
-    let mut connection = Connection::new(schedule.plan.servers[0]);
-    connection.of_client(schedule.program().number);
+    let connection = Connection::new(schedule.plan.servers[0]);
     let kv_client = KvClient { client: schedule.program().number, connection, recorder, timeout: TIMEOUT };
     let mut writer = Writer { rng: schedule.rng(), keys, observations, kv_client, versions: BTreeMap::new(), written: 0 };
     while let Some((step, rng)) = schedule.next().await {

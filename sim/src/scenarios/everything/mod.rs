@@ -75,7 +75,7 @@ async fn observe(plan: Arc<Plan>) -> Observed {
     let (local, remote): (Vec<HostId>, Vec<HostId>) = plan.clients.iter().partition(|host| datacenter_of(**host) == PRIMARY);
     let tokens = set_up(&plan, &remote);
     let (cluster, log) = (Cluster::<RealAgent>::start(&plan), SharedLog::default());
-    let start = |schedule: Schedule| cluster.nodes.spawn(schedule.program().machine, ApiClient::run(schedule, log.clone()));
+    let start = |schedule: Schedule| cluster.nodes.spawn_client(schedule.client(), ApiClient::run(schedule, log.clone()));
     let clients: Vec<_> = Schedule::all(&plan).map(start).collect();
     cluster.inject_faults(&plan).await;
     let primary = Plan { clients: local, programs: Vec::new(), ..Plan::clone(&plan) };

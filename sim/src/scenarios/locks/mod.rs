@@ -34,10 +34,10 @@ const WATCHED: Duration = Duration::from_secs(40);
 pub async fn locks(plan: Arc<Plan>) -> Findings {
     let recorder = LocksRecorder::default();
     let cluster = Cluster::<RealAgent>::start(&plan);
-    let start = |schedule: Schedule| match (schedule.program().machine, &schedule.program().job) {
-        (machine, Job::Contender) => cluster.nodes.spawn(machine, contender::contend(schedule, recorder.clone())),
-        (machine, &Job::Beacon(ttl)) => cluster.nodes.spawn(machine, beacon::keep_alive(schedule, ttl, recorder.clone())),
-        (machine, _) => cluster.nodes.spawn(machine, tuple::tuple(schedule, recorder.clone())),
+    let start = |schedule: Schedule| match (schedule.client(), &schedule.program().job) {
+        (client, Job::Contender) => cluster.nodes.spawn_client(client, contender::contend(schedule, recorder.clone())),
+        (client, &Job::Beacon(ttl)) => cluster.nodes.spawn_client(client, beacon::keep_alive(schedule, ttl, recorder.clone())),
+        (client, _) => cluster.nodes.spawn_client(client, tuple::tuple(schedule, recorder.clone())),
     };
     let programs: Vec<_> = Schedule::all(&plan).map(start).collect();
     cluster.inject_faults(&plan).await;

@@ -22,7 +22,7 @@ pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
     let (number, mut connection) = (schedule.program().number, Connection::new(schedule.plan.servers[0]));
     let (mut version, mut written) = (0, 0);
     while let Some((step, mut rng)) = schedule.next().await {
-        connection.of_client(number).turn_to(step.agent);
+        connection.turn_to(step.agent);
         written += 1;
         let action = action(&step.op, format!("{number}-{written}").into(), version);
         let invoked = now();

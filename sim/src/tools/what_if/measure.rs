@@ -11,7 +11,7 @@ use std::ops::Range;
 const AFTERMATH: Nanos = 30_000_000_000;
 
 /// The availability of one kind of request in one zone.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceStats {
     /// The number of requests sent.
     pub requests: u64,
@@ -19,8 +19,8 @@ pub struct ServiceStats {
     pub failed: u64,
     /// The longest time from a request until this or a later one was answered.
     pub unavailable: Nanos,
-    /// The number of stale responses.
-    pub stale_answers: u64,
+    /// When the requests with a stale response were sent, in order.
+    pub stale_answers: Vec<Nanos>,
     /// The greatest staleness of a response.
     pub stale: Nanos,
 }
@@ -76,7 +76,8 @@ fn service(probe: &ZoneClient, probes: &[ZoneClient], injected: &[InjectedFault]
         };
         waiting_since = None;
         if let Some(at) = outdated_at.filter(|at| *at < sample.from) {
-            (service.stale_answers, service.stale) = (service.stale_answers + 1, service.stale.max(sample.from - at));
+            service.stale_answers.push(sample.from);
+            service.stale = service.stale.max(sample.from - at);
         }
     }
     service

@@ -4,7 +4,7 @@ use super::file::{InWords, WhatIf};
 use super::measure::{Measured, ServiceStats};
 use super::probes::{Request, clients};
 use crate::checker::counted;
-use crate::checker::page::{Lane, Page};
+use crate::checker::page::{Lane, Page, Shade};
 use crate::record::PlanSyntax;
 use serde_json::{Value, json};
 use std::fmt::Write;
@@ -64,6 +64,11 @@ pub fn annotate(page: &mut Page, story: &WhatIf, seed: u64, run: &Result<Measure
     for (client, row) in clients(story) {
         page.names.insert(Lane::Client(client), client_name(story, row));
         let Some(service) = run.as_ref().ok().and_then(|run| run.services.get(&row)) else { continue };
+        for bar in
+            page.bars.iter_mut().filter(|bar| bar.lane == Lane::Client(client) && service.stale_answers.binary_search(&bar.from).is_ok())
+        {
+            bar.shade = bar.shade.max(Shade::Outdated);
+        }
         let stale = if service.stale == 0 { String::new() } else { format!(", out of date by {}", seconds(service.stale)) };
         page.captions.insert(Lane::Client(client), format!("unavailable for {:.2} s{stale}", service.unavailable as f64 / 1e9));
     }
@@ -169,7 +174,7 @@ impl<'a> WhatIfStats<'a> {
             let sum = |figure| spread(figure).0.iter().map(|(value, _)| value).sum::<u64>() as f64;
             let share = |figure| format!("{:.1} %", 100.0 * sum(figure) / sum(|it| it.requests).max(1.0));
             let (unavailable, stale) = (spread(|it| it.unavailable).cells(seconds), spread(|it| it.stale).cells(seconds));
-            let (failed, stale_answers) = (share(|it| it.failed), share(|it| it.stale_answers));
+            let (failed, stale_answers) = (share(|it| it.failed), share(|it| it.stale_answers.len() as u64));
             let _ =
                 writeln!(out, "{:width$}{:17}{unavailable}{failed:>9}{stale_answers:>9}{stale}", self.story.zones[zone], request.name());
         }
@@ -189,7 +194,7 @@ impl<'a> WhatIfStats<'a> {
             json!({
                 "zone": self.story.zones[zone], "request": request, "requests": spread(|it| it.requests, 1.0),
                 "failed": spread(|it| it.failed, 1.0), "unavailable": spread(|it| it.unavailable, 1e9),
-                "stale_answers": spread(|it| it.stale_answers, 1.0), "stale": spread(|it| it.stale, 1e9),
+                "stale_answers": spread(|it| it.stale_answers.len() as u64, 1.0), "stale": spread(|it| it.stale, 1e9),
             })
         };
         json!({

@@ -25,7 +25,7 @@ fn an_outage_lasts_until_the_next_answer_and_a_value_is_stale_once_a_later_one_w
     );
     assert_eq!(
         measured.services[&(0, Request::StaleRead)],
-        ServiceStats { requests: 4, failed: 0, unavailable: 2, stale_answers: 1, stale: 18 }
+        ServiceStats { requests: 4, failed: 0, unavailable: 2, stale_answers: vec![60], stale: 18 }
     );
 }
 
@@ -36,8 +36,8 @@ fn a_dead_instance_that_is_listed_is_stale_and_a_living_one_that_is_not_is_a_fal
     let crash =
         InjectedFault { fault: Fault::Crash(FaultTarget::At(HostId(2)), Crash::Process), hosts: vec![HostId(2)], from: 15, to: Some(90) };
     let measured = measure(0..100, &[], &[health], &[crash]);
-    let service = measured.services[&(0, Request::Health)];
-    assert_eq!((measured.false_alarms, service.stale_answers, service.stale), (1, 1, 15));
+    let service = &measured.services[&(0, Request::Health)];
+    assert_eq!((measured.false_alarms, service.stale_answers.len(), service.stale), (1, 1, 15));
 }
 
 #[test]
