@@ -24,6 +24,8 @@ const AGENTS: [HostId; 3] = [SERVER, HostId(11), HostId(12)];
 const REMOTE: HostId = HostId(21);
 /// A token that reads the catalog, and writes only the service `web`.
 const WEB_TOKEN: &str = "bbbbbbbb-0000-0000-0000-000000000000";
+/// The `agent` token of client agents. It writes no service, so each is synced with the token that registered it.
+const NODE_TOKEN: &str = "bbbbbbbb-0000-0000-0000-000000000001";
 const ROUNDS: u64 = 12;
 
 /// A check's interval and timeout, with the syncs of its target and of an alias.
@@ -52,16 +54,21 @@ async fn simulate() -> Result<u64, String> {
     for host in AGENTS {
         model.agents.entry(host).or_default().reload(definitions::write_files(host, &mut rng));
     }
+    for host in &AGENTS[1..] {
+        world::with(|w| w.settings.get_mut(host)?.get_mut("acl").map(|acl| acl["tokens"]["agent"] = NODE_TOKEN.into()));
+    }
     let mut operator = AgentOperator { cluster: Cluster::start(&plan), model, rng, fault: None };
     targets::start().await?;
     if world::with(|w| w.with_acls) {
         let rules = r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } service "web" { policy = "write" }"#;
         insist(SERVER, Method::PUT, "/v1/acl/policy", &json!({"Name": "web", "Rules": rules})).await?;
         insist(SERVER, Method::PUT, "/v1/acl/token", &json!({"SecretID": WEB_TOKEN, "Policies": [{"Name": "web"}]})).await?;
+        let nodes = AGENTS.map(|host| json!({"NodeName": host.to_string(), "Datacenter": "dc1"}));
+        insist(SERVER, Method::PUT, "/v1/acl/token", &json!({"SecretID": NODE_TOKEN, "NodeIdentities": nodes})).await?;
     }
     operator.converge(EVENTUALLY).await?;
-    for _ in 0..ROUNDS {
-        operator.round().await?;
+    for round in (operator.rng.below(1_000)..).take(ROUNDS as usize) {
+        operator.round(round as usize).await?;
         operator.check_filters().await?;
     }
     operator.bypass().await?;
@@ -73,7 +80,16 @@ impl AgentOperator {
         self.model.agents.entry(host).or_default()
     }
 
-    async fn round(&mut self) -> Result<(), String> {
+    /// Only a restart shows whether what an agent has acknowledged is on its disk.
+    async fn restart(&mut self, host: HostId) -> Result<(), String> {
+        self.cluster.nodes.crash(host, Crash::Process);
+        self.cluster.nodes.restart(host);
+        self.agent(host).restart(false);
+        self.converge(EVENTUALLY).await
+    }
+
+    /// Rounds take the faults in turn, so that every seed has all of them.
+    async fn round(&mut self, number: usize) -> Result<(), String> {
         let victim = *self.rng.pick(&AGENTS);
         let at = FaultTarget::At(victim);
         let faults = [
@@ -84,37 +100,33 @@ impl AgentOperator {
             Fault::Isolate(at),
             // A server would exit.
             if victim == SERVER { Fault::Freeze(at) } else { Fault::ReadOnly(at) },
+            // No random errors, which could also fail a rollback: `put` fails one disk operation of each request.
+            if victim == SERVER { Fault::Freeze(at) } else { Fault::WriteErrors(at, 0) },
             Fault::Block(at, Traffic::Udp),
             Fault::Unlink(SERVER, AGENTS[1]),
         ];
         self.operate(&AGENTS).await?;
         self.converge(PROMPTLY).await?;
-        let fault = self.rng.pick(&faults).clone();
+        let fault = faults[number % faults.len()].clone();
         let active = self.cluster.faults.inject(&fault, None);
         self.fault = Some(fault.clone());
-        let responds = matches!(fault, Fault::ReadOnly(_) | Fault::Unlink(..) | Fault::Block(..));
-        self.operate(&Vec::from_iter(AGENTS.into_iter().filter(|host| responds || *host != victim))).await?;
+        let is_of_disk = matches!(fault, Fault::ReadOnly(_) | Fault::WriteErrors(..));
+        let is_of_link = matches!(fault, Fault::Unlink(..) | Fault::Block(..));
+        let responds = is_of_disk || is_of_link;
+        self.operate(&Vec::from_iter(AGENTS.into_iter().filter(|host| is_of_link || (*host == victim) == is_of_disk))).await?;
         let sees_failure = |agent: &RealAgent| agent.view().values().any(|member| *member != Liveness::Alive);
-        if until(Duration::from_secs(*self.rng.pick(&[0, 2, 10, 45])), || responds && self.cluster.agents().values().any(sees_failure))
-            .await
-        {
+        let lasts = Duration::from_secs(if is_of_link { 45 } else { *self.rng.pick(&[0, 2, 10, 45]) });
+        if until(lasts, || responds && self.cluster.agents().values().any(sees_failure)).await {
             return Err("a member is declared failed, although indirect probes or TCP reach it".to_owned());
         }
         if matches!(fault, Fault::Crash(..) | Fault::Stop(_)) {
             until(EVENTUALLY, || self.cluster.agent(victim).is_none()).await;
             self.agent(victim).restart(matches!(fault, Fault::Stop(_)));
         }
-        self.agent(victim).may_repeat_events |= matches!(fault, Fault::Crash(_, Crash::Power) | Fault::ReadOnly(_));
+        self.agent(victim).may_repeat_events |= is_of_disk || fault == Fault::Crash(at, Crash::Power);
         self.cluster.faults.heal(active);
         self.fault = None;
         self.converge(EVENTUALLY).await?;
-        if fault == Fault::ReadOnly(at) {
-            // Only a restart shows whether what the agent has acknowledged is on its disk.
-            self.cluster.nodes.crash(victim, Crash::Process);
-            self.cluster.nodes.restart(victim);
-            self.agent(victim).restart(false);
-            self.converge(EVENTUALLY).await?;
-        }
-        Ok(())
+        if is_of_disk { self.restart(victim).await } else { Ok(()) }
     }
 }

@@ -125,7 +125,7 @@ impl AgentOperator {
 
     /// Returns the response, or `None` if a fault made the agent reject the request. Unless the request concerns only
     /// the service `web`, that service's token must be denied first.
-    async fn put(&self, host: HostId, path: &str, body: &Value, is_of_web: bool) -> Result<Option<Value>, String> {
+    async fn put(&mut self, host: HostId, path: &str, body: &Value, is_of_web: bool) -> Result<Option<Value>, String> {
         let has_acls = world::with(|w| w.with_acls);
         if has_acls && !is_of_web && self.fault.is_none() {
             let path = format!("{path}{}token={WEB_TOKEN}", if path.contains('?') { '&' } else { '?' });
@@ -133,9 +133,13 @@ impl AgentOperator {
                 return Err(format!("{host} does not deny PUT {path} {body}"));
             }
         }
-        match request(host, Method::PUT, path, body).await? {
+        let fails_in = matches!(self.fault, Some(Fault::WriteErrors(..))).then(|| self.rng.below(12));
+        world::with(|w| w.host(host).disk_state.hardware.fails_in = fails_in);
+        let response = request(host, Method::PUT, path, body).await;
+        world::with(|w| w.host(host).disk_state.hardware.fails_in = None);
+        match response? {
             (200, response) => Ok(Some(response)),
-            (500, _) if self.fault == Some(Fault::ReadOnly(FaultTarget::At(host))) => Ok(None),
+            (500, _) if fails_in.is_some() || self.fault == Some(Fault::ReadOnly(FaultTarget::At(host))) => Ok(None),
             (status, response) => Err(format!("{host} answers PUT {path} {body} with {status} {response}")),
         }
     }
@@ -153,6 +157,7 @@ impl AgentOperator {
 
     /// Changes the catalog behind the agents' backs. Anti-entropy must undo all but tags with `enable_tag_override`.
     pub(super) async fn bypass(&mut self) -> Result<(), String> {
+        self.restart(AGENTS[1]).await?;
         let mut shared = definitions::service(SERVER, 0, &mut self.rng);
         shared["enable_tag_override"] = json!(true);
         self.put(SERVER, "agent/service/register", &shared, true).await?;
@@ -161,11 +166,10 @@ impl AgentOperator {
         shared["tags"] = json!(["outside"]);
         self.agent(SERVER).put_service(&shared, false);
         let service = |id: &str| json!({"Service": {"ID": id, "Service": "web", "Tags": ["outside"]}});
-        let mut writes = vec![(SERVER, "register", service(text(&shared["id"])))];
-        for host in AGENTS[1..].repeat(3) {
+        let mut writes = vec![(SERVER, "register", service(text(&shared["id"]))), (AGENTS[1], "deregister", json!({}))];
+        for host in [AGENTS[2]; 5] {
             let (id, check) = (*self.rng.pick(&["s0", "s1", "stray"]), *self.rng.pick(&["c0", "c0s0", "c0s1", "stray"]));
-            writes.push(match self.rng.below(8) {
-                0 => (host, "deregister", json!({})),
+            writes.push(match self.rng.within(1..8) {
                 1 => (host, "deregister", json!({"ServiceID": id})),
                 2 => (host, "deregister", json!({"CheckID": check})),
                 3..=5 => (host, "register", json!({"Check": {"CheckID": check, "Name": "check", "Status": "warning"}})),

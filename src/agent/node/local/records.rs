@@ -56,23 +56,27 @@ pub(super) fn create_directories<D: Disk>(disk: &D) -> io::Result<()> {
     RecordFolder::ALL.iter().try_for_each(|folder| disk.create_dir(folder.path()))
 }
 
-/// Makes all changes durable. If one fails, the earlier ones are rolled back as far as the disk allows.
+/// Makes all changes durable. If one fails, all are rolled back as far as the disk allows.
 pub(super) async fn write<D: Disk>(disk: &D, changes: &[FileChange]) -> io::Result<()> {
-    let mut undo: Vec<(String, Option<Vec<u8>>)> = Vec::new();
-    for change in changes {
-        let path = path_of(change);
-        let before = existing(disk, &path)?;
-        if let Err(error) = make(disk, change).await {
-            for (path, before) in undo.into_iter().rev() {
-                if let Err(again) = put_back(disk, &path, before).await {
-                    tracing::error!(file = path, error = %again, "a registration that failed stays on disk");
-                }
-            }
-            return Err(error);
+    let mut undo = Vec::new();
+    let written = async {
+        for change in changes {
+            // Noted first: a change whose directory sync fails has already replaced its file.
+            undo.push((file_of(change), existing(disk, &path_of(change))?));
+            make(disk, change).await?;
         }
-        undo.push((path, before));
+        Ok(())
+    };
+    let Err(error) = written.await else { return Ok(()) };
+    for (file, before) in undo.into_iter().rev() {
+        let change =
+            before.clone().map_or_else(|| FileChange::Remove(file.clone()), |bytes| FileChange::Write { file: file.clone(), bytes });
+        let is_untouched = existing(disk, &path_of(&change)).is_ok_and(|now| now == before);
+        if !is_untouched && let Err(error) = make(disk, &change).await {
+            tracing::error!(file = path_of(&change), %error, "a registration that failed stays on disk");
+        }
     }
-    Ok(())
+    Err(error)
 }
 
 async fn make<D: Disk>(disk: &D, change: &FileChange) -> io::Result<()> {
@@ -85,13 +89,6 @@ async fn make<D: Disk>(disk: &D, change: &FileChange) -> io::Result<()> {
             }
             Ok(())
         }
-    }
-}
-
-async fn put_back<D: Disk>(disk: &D, path: &str, before: Option<Vec<u8>>) -> io::Result<()> {
-    match before {
-        Some(bytes) => replace_file(disk, path, &bytes).await,
-        None => remove(disk, path).map(drop),
     }
 }
 

@@ -19,6 +19,8 @@ pub struct DiskConfig {
     pub write_errors: u32,
     /// Syncs that fail with EIO, after which their data never becomes durable.
     pub sync_errors: u32,
+    /// After this many more writes and syncs, one fails with EIO.
+    pub fails_in: Option<u64>,
     /// Whether every change fails with EROFS.
     pub is_read_only: bool,
     /// Whether syncs hang.
@@ -34,6 +36,7 @@ impl Default for DiskConfig {
             sync_time: Duration::from_millis(1)..Duration::from_millis(4),
             write_errors: 0,
             sync_errors: 0,
+            fails_in: None,
             is_read_only: false,
             is_stalled: false,
             fsync_mode: FsyncMode::Honest,
@@ -238,10 +241,16 @@ impl DiskState {
     }
 
     pub(super) fn fails_write(&mut self) -> bool {
-        self.rng.chance(self.hardware.write_errors)
+        self.rng.chance(self.hardware.write_errors) || self.counts_down()
     }
 
     pub(super) fn fails_sync(&mut self) -> bool {
-        self.rng.chance(self.hardware.sync_errors)
+        self.rng.chance(self.hardware.sync_errors) || self.counts_down()
+    }
+
+    fn counts_down(&mut self) -> bool {
+        let left = self.hardware.fails_in;
+        self.hardware.fails_in = left.and_then(|left| left.checked_sub(1));
+        left == Some(0)
     }
 }
