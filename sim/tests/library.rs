@@ -311,7 +311,10 @@ fn the_printed_commands_replay_a_failure() {
     };
     let after = |text: &str, start: &str| text.lines().find_map(|line| line.strip_prefix(start)).expect(text).to_owned();
     let found = run("MUSTER_SIM_SEEDS", "5..6");
-    assert_eq!(after(&found, "replay the seed: "), format!("MUSTER_SIM_SEED=5 cargo test -p sim -- --exact {TEST} --nocapture"));
+    assert_eq!(
+        after(&found, "replay the seed: "),
+        format!("MUSTER_SIM_SEED=5 cargo test -p sim --test library -- --exact {TEST} --nocapture")
+    );
     let replayed = run("MUSTER_SIM_SEED", "5");
     assert_eq!(after(&replayed, "seed 5 failed"), after(&found, "seed 5 failed"));
     assert!(replayed.contains(" n1 leads term "), "{replayed}");
@@ -320,4 +323,17 @@ fn the_printed_commands_replay_a_failure() {
     let replayed = run("MUSTER_SIM_PLAN", command.split(" cargo test").next().unwrap().trim_matches('\''));
     assert!(replayed.contains(after(&found, "Shrunk to 1 of ").split_once(", it ").unwrap().1), "{replayed}");
     assert!(run("MUSTER_SIM_SEEDS", "many").contains("MUSTER_SIM_SEEDS is \"many\" and must be a count"));
+}
+
+#[test]
+fn a_report_shows_what_a_program_read_and_that_it_returned() {
+    let reader = || async {
+        http::put("/v1/kv/mode").body("blue").await?;
+        Ok(http::get("/v1/kv/mode?raw").await.map(drop)?)
+    };
+    let failed = quiet().host("reader", reader).finally(|| async { Err("wrong".into()) }).try_run().unwrap_err();
+    for part in ["200 blue at index", "reader: the program has returned"] {
+        assert!(failed.to_string().contains(part), "{part}: {failed}");
+    }
+    assert!(!std::fs::read_to_string(failed.page.unwrap()).unwrap().contains(r#""down","down""#), "no host has crashed");
 }

@@ -37,6 +37,20 @@ fn default_directory() -> PathBuf {
     target.map_or_else(std::env::temp_dir, PathBuf::from).join("muster-sim")
 }
 
+/// The name of this executable, without cargo's hash.
+fn program_name() -> String {
+    let program = std::env::current_exe().unwrap_or_default();
+    let program = program.file_stem().unwrap_or_default().to_string_lossy();
+    program.rsplit_once('-').filter(|(_, hash)| hash.len() == 16).map_or(&*program, |(name, _)| name).to_owned()
+}
+
+/// Cargo's flag for this integration test or example. Other targets may have a test of the same name.
+fn target_flag() -> Option<String> {
+    let (package, name) = (PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR")?), program_name());
+    let exists = |kind: &&str| [".rs", "/main.rs"].iter().any(|end| package.join(format!("{kind}s/{name}{end}")).exists());
+    ["test", "example"].into_iter().find(exists).map(|kind| format!(" --{kind} {name}"))
+}
+
 impl Environment {
     pub fn read() -> Result<Environment, String> {
         let path = |name| variable(name, "a path in UTF-8", |text| std::path::absolute(text).ok());
@@ -52,11 +66,8 @@ impl Environment {
 
     /// The start of the names of this test's files.
     pub fn file_stem(&self) -> String {
-        let program = std::env::current_exe().unwrap_or_default();
-        let program = program.file_stem().unwrap_or_default().to_string_lossy();
-        // Without cargo's hash.
-        let program = program.rsplit_once('-').filter(|(_, hash)| hash.len() == 16).map_or(&*program, |(name, _)| name);
-        let name = self.test.as_ref().map_or_else(|| program.to_owned(), |test| format!("{program}-{}", test.replace("::", "-")));
+        let program = program_name();
+        let name = self.test.as_ref().map_or_else(|| program.clone(), |test| format!("{program}-{}", test.replace("::", "-")));
         name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' }).take(200).collect()
     }
 
@@ -66,7 +77,9 @@ impl Environment {
         let value = if is_plain { value.to_owned() } else { format!("'{}'", value.replace('\'', r"'\''")) };
         let package = std::env::var("CARGO_PKG_NAME").map(|name| format!(" -p {name}")).unwrap_or_default();
         match &self.test {
-            Some(test) => format!("{variable}={value} cargo test{package} -- --exact {test} --nocapture"),
+            Some(test) => {
+                format!("{variable}={value} cargo test{package}{} -- --exact {test} --nocapture", target_flag().unwrap_or_default())
+            }
             None => format!("{variable}={value} {}", std::env::args().next().unwrap_or_default()),
         }
     }

@@ -58,7 +58,7 @@ fn seconds(at: Nanos) -> String {
 }
 
 fn event_line(entry: &JournalEntry, names: &BTreeMap<HostId, String>) -> String {
-    format!("{:>11}  {}", seconds(entry.at), with_names(&entry.text, names))
+    format!("{:>11}  {}", seconds(entry.until), with_names(&entry.text, names))
 }
 
 /// How a run has ended, as the predicate of a sentence.
@@ -74,7 +74,7 @@ pub fn causes(run: &Report, names: &BTreeMap<HostId, String>) -> String {
         run.footprint.journal.iter().enumerate().rev().filter(move |(_, entry)| entry.topic == topic && entry.at <= end).take(count)
     };
     let mut entries: Vec<(usize, &JournalEntry)> = SHOWN.into_iter().flat_map(last).collect();
-    entries.sort_by_key(|(number, entry)| (entry.at, *number));
+    entries.sort_by_key(|(number, entry)| (entry.until, *number));
     let lines = entries.iter().map(|(_, entry)| event_line(entry, names));
     Vec::from_iter(entries.first().map(|_| "The last faults, log lines and requests:".to_owned()).into_iter().chain(lines)).join("\n")
 }

@@ -150,7 +150,11 @@ impl Simulation {
         })?;
         let (file, users) = (file.display(), Vec::from_iter(self.names().into_keys()));
         if plan.users != users {
-            return Err(format!("{file}: `users` is {} and must be {}, the hosts of this test", plan.users.words(), users.words()));
+            let legend = Vec::from_iter(self.names().iter().map(|(host, name)| format!("{host} is {name}"))).join(", ");
+            let (found, needed) = (plan.users.words(), users.words());
+            return Err(format!(
+                "{file}: `users` is {found} and must be {needed}, the hosts of this test. Renumber its faults too: {legend}"
+            ));
         }
         if plan.planted.is_some() || !plan.rare.is_empty() || !plan.protection.is_empty() {
             return Err(format!("{file}: `plant`, `rare` and `protection` are only for the simulator's own scenarios"));

@@ -72,7 +72,10 @@ fn simulate(simulation: Simulation, plan: Plan, options: ViewOptions, pulse: Arc
         context.is_over.set(true);
         // The programs' destructors may use the state, and the state's may use the world.
         let hosts = cluster.nodes.everyone().into_iter().filter(|host| shared.users.contains(host));
+        // These crashes are no faults, and must not be drawn.
+        let timeline = world::with(|w| w.timeline.take());
         hosts.for_each(|host| cluster.nodes.crash(host, Crash::Process));
+        world::with(|w| w.timeline = timeline);
         KernelWait::after(Duration::from_millis(1)).await;
         drop(context.states.take());
         let violations = Vec::from_iter(context.failure.take());
@@ -138,6 +141,9 @@ fn start_host(cluster: &Cluster<RealAgent>, host: HostId, launcher: Launcher) {
         async move {
             context::current().agents.borrow_mut().insert(host, agent_of(&current_plan(), host));
             execute(launcher).await;
+            if host != TEST_HOST && !context::current().is_over.get() {
+                super::program::log("the program has returned");
+            }
             // The host's other tasks would end with this one.
             std::future::pending().await
         }

@@ -35,7 +35,9 @@ pub struct Reply {
 impl Reply {
     fn in_short(&self) -> String {
         match self.headers.get("x-consul-index").and_then(|index| index.to_str().ok()) {
-            Some(index) => format!("{} at index {index}", self.status),
+            // The start of a list of rows says nothing, unlike a raw value.
+            Some(index) if self.body.starts_with(b"[") => format!("{} at index {index}", self.status),
+            Some(index) => format!("{}{} at index {index}", self.status, preview(&self.body)),
             None => format!("{}{}", self.status, preview(&self.body)),
         }
     }
