@@ -9,6 +9,7 @@ mod blocking;
 mod call;
 mod commands;
 mod failover;
+mod grants;
 mod heartbeats;
 mod history;
 mod local;
@@ -93,7 +94,8 @@ pub fn check(run: &ApiRun) -> Vec<Violation> {
 
 /// Checks the states of one datacenter's servers, and the results that `queries` have in them.
 pub fn check_states(record: &Record, history: &ModelHistory, queries: &[Query]) -> Vec<Violation> {
-    [states::differences(record, history), states::missed_changes(record, queries)].concat()
+    [states::differences(record, history), states::missed_changes(record, queries), Vec::from_iter(grants::violation(record, history))]
+        .concat()
 }
 
 impl ApiRun {

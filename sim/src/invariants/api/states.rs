@@ -65,11 +65,14 @@ fn wrong_reply((before, after): (&Moment, &Moment)) -> Option<Violation> {
 /// Applies the log to a fresh state, since only that shows which topics each command fires.
 pub(super) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violation> {
     let mut state = State::default();
-    // A page of changes has the index of its last row, and is checked by W1 to W6.
-    let blocking = queries.iter().filter(|query| !query.topics(&state).is_empty() && !matches!(query, Query::KvChanges { .. }));
-    // Snapshots do not hold the history of keys.
-    let blocking = blocking.filter(|query| !matches!(query, Query::Browse(list) if list.subject == BrowseSubject::KeyChanges));
-    let mut results: Vec<(&Query, Answer)> = blocking.map(|query| (query, query.answer(&state))).collect();
+    // Snapshots do not hold the history of keys, which W1 to W6 check.
+    let is_of_history = |query: &Query| match query {
+        Query::Browse(list) => list.subject == BrowseSubject::KeyChanges,
+        _ => matches!(query, Query::KvChanges { .. } | Query::KvAt { .. } | Query::KvListAt { .. } | Query::KvHistory { .. }),
+    };
+    let (others, blocking): (Vec<&Query>, Vec<&Query>) =
+        queries.iter().filter(|query| !is_of_history(query)).partition(|query| query.topics(&state).is_empty());
+    let mut results: Vec<(&Query, Answer)> = blocking.into_iter().map(|query| (query, query.answer(&state))).collect();
     for (log, entry) in state_model::entries(&record.applied) {
         let violation = |query: &Query, why: String| {
             vec![Violation { id: ANNOUNCED, message: format!("at entry {log} {query:?} {why}"), at: entry.at }]
@@ -87,7 +90,8 @@ pub(super) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violatio
         }
         let sampled = log.is_multiple_of(SAMPLE_EVERY).then(|| State::decode(&state.encode()).ok()).flatten();
         for loaded in record.loaded.iter().filter(|(_, _, index, _)| *index == log).map(|(.., loaded)| loaded).chain(&sampled) {
-            if let Some((query, known)) = results.iter().find(|(query, known)| query.answer(loaded) != *known) {
+            let once: Vec<(&Query, Answer)> = others.iter().map(|query| (*query, query.answer(&state))).collect();
+            if let Some((query, known)) = results.iter().chain(&once).find(|(query, known)| query.answer(loaded) != *known) {
                 return violation(query, format!("has {:?} in a snapshot, and else {known:?}", query.answer(loaded)));
             }
         }

@@ -15,7 +15,7 @@ use muster::state::checks::SERF_HEALTH;
 use muster::state::{CatalogCommand, Command, Condition, KvCommand, Reply};
 
 const BY_THE_LOG: &str = "Q5-write-by-the-log";
-const AUTHORIZED: &str = "Q6-write-authorized";
+pub(super) const AUTHORIZED: &str = "Q6-write-authorized";
 
 /// An entry of the log, and whether a request accounts for it.
 struct LoggedWrite<'a> {

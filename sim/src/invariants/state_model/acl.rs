@@ -38,7 +38,7 @@ pub struct AclModel {
     pub auth: AuthModel,
     is_bootstrapped: bool,
     /// The tables of a secondary datacenter, which X4 checks against the primary's instead.
-    is_replica: bool,
+    pub is_replica: bool,
 }
 
 impl AclModel {

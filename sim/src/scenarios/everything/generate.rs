@@ -96,6 +96,7 @@ fn add_clients(plan: &mut Plan, rng: &mut Prng) {
     if has_acls {
         plan.generate_program(Job::Client, &pacing(100..900), |rng| RandomRequest(rng).authenticate());
     }
+    plan.generate_program(Job::Client, &pacing(500..2_500), |rng| request(RandomRequest(rng).write_far_ttl()));
 }
 
 /// Clients that stay with one agent: they change its registrations, send heartbeats, and repeat DNS queries.

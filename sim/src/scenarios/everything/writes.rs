@@ -98,6 +98,11 @@ impl RandomRequest<'_> {
         put(format!("catalog/register?dc={}", self.of(&["dc2", "dc3"])), body)
     }
 
+    /// A key with a TTL in another datacenter. Its only server is still the leader after a freeze.
+    pub fn write_far_ttl(&mut self) -> HttpRequest {
+        put(format!("kv/{FAR}/{}?ttl=4s&dc={}", self.below(9), self.of(&["dc2", "dc3"])), json!(self.value()))
+    }
+
     /// A change to an agent's rows in the catalog, which anti-entropy must undo.
     pub fn bypass(&mut self, agent: HostId) -> HttpRequest {
         let mut body = json!({"Node": agent.to_string(), "Address": agent.ip().to_string(), "SkipNodeUpdate": true});
