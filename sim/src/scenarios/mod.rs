@@ -159,6 +159,8 @@ pub const ALL: &[Scenario] = &[
         .about("containers come and go on a Docker engine that loses and repeats events: registrations must match what runs"),
     with_script("full-disk", |_| Box::pin(disks::full_disk()))
         .about("large values on disks of a few dozen megabytes, with crashes and power losses: writes must recover unaided"),
+    with_script("log-recovery", |_| Box::pin(disks::log_recovery()))
+        .about("the write-ahead log alone crashes hundreds of times: it must keep every record that it reported durable"),
     with_script("cut-log", |_| Box::pin(disks::cut_log()))
         .about("a log segment is truncated while its server is down: the server must refuse to start"),
     with_script("rotten-log", |_| Box::pin(disks::rotten_log()))
@@ -179,6 +181,9 @@ pub const ALL: &[Scenario] = &[
     with_script("hello", |_| Box::pin(greetings()))
         .about("the simulated Runtime only: toy agents use HTTP, gossip and a journal under every kind of fault"),
 ];
+
+// `all` picks a scenario by the seed's remainder, and scenarios pick their cases by its remainders of 2, 3, 4 and 8.
+const _: () = assert!(!ALL.len().is_multiple_of(2) && !ALL.len().is_multiple_of(3), "some cases would never run");
 
 /// The benchmark of `speed`.
 pub const STEADY: Scenario = with_profile("steady", &chaos::STEADY, |plan| Box::pin(chaos::chaos(plan)))

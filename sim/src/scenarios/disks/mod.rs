@@ -1,11 +1,13 @@
-//! Scenarios about the log on disk: a full disk, truncation, and a snapshot that replaces it just before a power loss.
+//! Scenarios about the log on disk: crashes, a full disk, truncation, and a snapshot that replaces it.
 
 mod cut_log;
 mod full_disk;
+mod log_recovery;
 mod replaced_log;
 
 pub use cut_log::{cut_log, rotten_log};
 pub use full_disk::full_disk;
+pub use log_recovery::log_recovery;
 pub use replaced_log::replaced_log;
 
 use crate::harness::script::until;
