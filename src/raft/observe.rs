@@ -30,7 +30,7 @@ pub trait Observer: Send + Sync {
     /// A snapshot replaced all entries up to `index`.
     fn installed(&self, term: u64, index: Index, state: &State);
 
-    /// A snapshot of `index` is about to be written, with the voters of the entry at `configuration`.
+    /// A snapshot of `index` is taken or installed, and the state machine has the voters of entry `configuration`.
     fn snapshotting(&self, _index: Index, _configuration: Index) {}
 
     /// This server is about to grant its vote to `candidate` in `term`.

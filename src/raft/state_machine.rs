@@ -101,6 +101,12 @@ impl<R: Runtime> StateMachine<R> {
         view_of::<R>(&self.last, &self.state)
     }
 
+    fn observe_snapshot(&self) {
+        if let Some(observer) = &self.observer {
+            observer.snapshotting(index_of::<R>(&self.last), index_of::<R>(self.membership.log_id()));
+        }
+    }
+
     fn meta(&self) -> SnapshotMeta<R> {
         SnapshotMeta::<R> { last_log_id: self.last, last_membership: self.membership.clone() }
     }
@@ -168,9 +174,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<R> {
-        if let Some(observer) = &self.observer {
-            observer.snapshotting(index_of::<R>(&self.last), index_of::<R>(self.membership.log_id()));
-        }
+        self.observe_snapshot();
         SnapshotBuilder { meta: self.meta(), state: self.state.clone(), snapshots: self.snapshots.clone(), meters: self.meters() }
     }
 
@@ -194,6 +198,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.observe_installed();
+        self.observe_snapshot();
         self.published.republish(self.view());
         Ok(())
     }

@@ -5,12 +5,14 @@
 
 use super::promise::{READER, WRITER, kv_client, on_three};
 use crate::checker::{Action, Nanos};
-use crate::harness::script::until;
+use crate::harness::script::{cut, heal, until};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::plan::Plan;
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
+use futures_util::future::join_all;
 use std::time::Duration;
 
 const ROUNDS: u32 = 6;
@@ -53,10 +55,29 @@ pub async fn in_doubt() -> Findings {
             writer.await.expect("users' hosts have no faults");
         }
     }
+    if let Err(message) = diverge(&cluster, &plan, &recorder).await {
+        return Findings::of_script("R12-liveness", Err(message));
+    }
     let mut record = world::with(|w| w.seen.take());
     let history = recorder.take().into_record(&mut record);
     let violations = super::chaos::violations(&crate::invariants::check(&record, &history));
     Findings { violations, counts: [("requests", history.operations.len() as u64)].into() }
+}
+
+/// A deposed leader has the longest log, and the only other live server the newest. The two must elect the latter.
+async fn diverge(cluster: &Cluster<RealAgent>, plan: &Plan, recorder: &HistoryRecorder) -> Result<(), String> {
+    KernelWait::after(Duration::from_secs(3)).await;
+    let old = cluster.leader().ok_or("there is no leader")?;
+    cut(old, &plan.servers);
+    let end = now() + WARM_UP.as_nanos() as u64;
+    let writers = Vec::from_iter((100..120).map(|client| cluster.nodes.spawn(WRITER, write(client, old, recorder.clone(), end))));
+    until(TIMEOUT, || cluster.leader().is_some_and(|leader| leader != old)).await;
+    KernelWait::after(WARM_UP).await;
+    cluster.nodes.crash(cluster.leader().ok_or("the other servers elect no leader")?, Crash::Power);
+    heal(old, &plan.servers);
+    let is_elected = until(TIMEOUT, || cluster.leader().is_some_and(|leader| leader != old)).await;
+    join_all(writers).await;
+    if is_elected { Ok(()) } else { Err("two of three servers elect no leader after their logs have diverged".to_owned()) }
 }
 
 async fn write(client: u32, agent: HostId, recorder: HistoryRecorder, end: Nanos) {

@@ -20,11 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const ID: &str = "R17-servers-converge";
-const STEPS: u64 = 8;
+const STEPS: u64 = 12;
 /// A dead member's name is free after a minute, and autopilot removes a dead server a minute after gossip has.
 const WITHIN: Duration = Duration::from_secs(120);
 /// The default `ServerStabilizationTime`.
 const STABILIZATION: Duration = Duration::from_secs(10);
+/// Longer than autopilot keeps a dead server.
+const DEAD_GRACE: Duration = Duration::from_secs(70);
 
 struct ServerOperator {
     cluster: Cluster<RealAgent>,
@@ -51,7 +53,9 @@ async fn simulate() -> Result<u64, String> {
     operator.converge().await?;
     hosts.iter().for_each(|host| configure(*host, "bootstrap_expect", json!(0)));
     for _ in 0..STEPS {
-        let host = *operator.rng.pick(&hosts);
+        // Mostly a server that an earlier step has changed, so that steps combine.
+        let changed = Vec::from_iter(operator.down.keys().chain(&operator.replicas).copied());
+        let host = *operator.rng.pick(&[&hosts[..], &changed, &changed].concat());
         if operator.running.contains(&host) {
             operator.disturb(host).await
         } else {
@@ -100,7 +104,7 @@ impl ServerOperator {
     async fn disturb(&mut self, host: HostId) {
         let ((live, voters), at) = (self.votes(), FaultTarget::At(host));
         // Autopilot may yet demote a replica that votes.
-        let is_spare = 2 * live.saturating_sub(1 + self.replicas.len()) > voters;
+        let is_spare = 2 * live.saturating_sub(1 + self.replicas.len()) > voters || self.configuration().get(&host) == Some(&false);
         if is_spare && self.rng.chance(750_000) {
             let fault = self
                 .rng
@@ -138,6 +142,11 @@ impl ServerOperator {
                 return if has_left { Ok(()) } else { Err(format!("{via} shows {host} as failed after its force-leave")) };
             }
             2 if self.cluster.agent(host).is_none() => world::with(|w| w.replace_disk(host)),
+            3 if !self.retired.contains(&host) => {
+                self.set_cleanup(false).await?;
+                self.stays(host, "although CleanupDeadServers is off").await?;
+                return self.set_cleanup(true).await;
+            }
             _ => {}
         }
         // A new leader promotes at once, so this one has to be older than the stabilization time.
@@ -153,11 +162,28 @@ impl ServerOperator {
             return Err(format!("{host} votes before it was healthy for {STABILIZATION:?}"));
         }
         eventually(WITHIN, async || self.compare(host).await).await?;
-        let Some(watcher) = watcher else { return Ok(()) };
-        timeout::<Sim, _>(Duration::from_secs(1), watcher)
-            .await
-            .map(drop)
-            .map_err(|_| format!("{host} has caught up, but a blocking query there waits on"))
+        if let Some(watcher) = watcher
+            && timeout::<Sim, _>(Duration::from_secs(1), watcher).await.is_err()
+        {
+            return Err(format!("{host} has caught up, but a blocking query there waits on"));
+        }
+        if is_new { Ok(()) } else { self.stays(host, "after it has returned").await }
+    }
+
+    async fn set_cleanup(&mut self, is_on: bool) -> Result<(), String> {
+        let (via, path) = (self.any(), "/v1/operator/autopilot/configuration");
+        let mut settings = insist(via, Method::GET, path, &Value::Null).await?;
+        settings["CleanupDeadServers"] = is_on.into();
+        insist(via, Method::PUT, path, &settings).await?;
+        // Until a removal that was under way, or is overdue now, has ended.
+        KernelWait::after(STABILIZATION).await;
+        Ok(())
+    }
+
+    /// Requires that a server is not removed from the configuration.
+    async fn stays(&self, host: HostId, why: &str) -> Result<(), String> {
+        let is_removed = || self.cluster.leader().is_some() && !self.configuration().contains_key(&host);
+        if !is_removed() && until(DEAD_GRACE, is_removed).await { Err(format!("autopilot removes {host} {why}")) } else { Ok(()) }
     }
 
     fn recover(&mut self) -> Result<(), String> {
@@ -185,9 +211,10 @@ impl ServerOperator {
     async fn converge(&mut self) -> Result<(), String> {
         let (host, key) = (self.any(), now().to_string());
         eventually(WITHIN, async || self.compare(host).await).await?;
-        // Often enough entries for a snapshot.
-        for value in 0..*self.rng.pick(&[1, 20, 20]) {
-            insist(host, Method::PUT, &format!("/v1/kv/{key}"), &json!(value)).await?;
+        insist(host, Method::PUT, &format!("/v1/kv/{key}"), &Value::Null).await?;
+        // Often enough other entries that a server which lags gets the key only in a snapshot.
+        for number in 0..*self.rng.pick(&[0, 20, 20]) {
+            insist(host, Method::PUT, "/v1/catalog/register", &json!({"Node": "filler", "Address": format!("192.0.2.{number}")})).await?;
         }
         self.keys.push(key);
         // Followers apply an entry before it is on their own disks.

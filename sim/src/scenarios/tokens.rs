@@ -1,7 +1,7 @@
 //! ACLs under faults: several operators bootstrap at once, the winner creates and revokes tokens, and other clients try
 //! those tokens, an invented one and none at every agent.
 
-use crate::harness::script::{configure, cut, heal};
+use crate::harness::script::{configure, cut, heal, insist, request};
 use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::snapshot_equality;
@@ -9,6 +9,7 @@ use crate::plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
 use crate::record::{HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
+use futures_util::future::try_join_all;
 use hyper::Method;
 use muster::model::AclId;
 use serde_json::{Value, json};
@@ -98,7 +99,7 @@ struct TokenUser {
 /// Runs the scenario.
 pub async fn tokens(plan: Arc<Plan>) -> Findings {
     let seed = plan.seed;
-    let down_policy = *Prng::new(seed, "down policy", 0).pick(&["deny", "deny", "extend-cache"]);
+    let down_policy = *Prng::new(seed, "down policy", 0).pick(&["deny", "deny", "extend-cache", "async-cache"]);
     let acl = json!({"enabled": true, "default_policy": "deny", "down_policy": down_policy, "token_ttl": format!("{TTL}s")});
     plan.agents().into_iter().for_each(|host| configure(host, "acl", acl.clone()));
     // The users of this scenario bring tokens of their own.
@@ -127,17 +128,51 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
     for task in tasks {
         task.await.expect("users' hosts have no faults");
     }
-    let mut shared = shared.lock().expect("no panic while held");
     let state = cluster.leader().and_then(|leader| Some(cluster.agent(leader)?.0.raft()?.view().state.clone())).unwrap_or_default();
+    let manager = shared.lock().expect("no panic while held").managers.first().map(|host| secret(host.0.into()));
+    let in_outage = outage(&plan.agents(), &manager.unwrap_or_default(), down_policy == "deny").await;
+    let mut shared = shared.lock().expect("no panic while held");
     let stored = state.acl().tokens().filter(|token| token.spec.description.starts_with("Bootstrap")).count();
     if shared.managers.len() != 1 || stored != 1 {
         let message = format!("{stored} management tokens are stored, and those of {:?} work", shared.managers);
         shared.blame("T1-one-bootstrap", message);
     }
+    in_outage.unwrap_or_else(|message| shared.blame("T8-down-policy", message));
     let record = world::with(|w| w.seen.take());
     shared.counts.insert("snapshots", record.loaded.len() as u64);
     shared.violations.extend(snapshot_equality::violations(&record));
     Findings { violations: shared.violations.clone(), counts: shared.counts.clone() }
+}
+
+/// Every agent uses two tokens, one of which is then revoked. Cut off from all others, it must treat the living one as
+/// the down policy says, and must not revive the other.
+async fn outage(agents: &[HostId], manager: &str, denies: bool) -> Result<(), String> {
+    let (living, revoked) = (900, 901);
+    let path = |number| format!("agent/self?token={}", secret(number));
+    for number in [living, revoked] {
+        insist(agents[0], Method::PUT, &format!("/v1/acl/token?token={manager}"), &spec(number)).await?;
+        for agent in agents {
+            insist(*agent, Method::GET, &format!("/v1/{}", path(number)), &Value::Null).await?;
+        }
+    }
+    insist(agents[0], Method::DELETE, &format!("/v1/acl/token/{}?token={manager}", AclId::from_u128(revoked)), &Value::Null).await?;
+    KernelWait::after(Duration::from_secs(1)).await;
+    agents.iter().for_each(|agent| cut(*agent, agents));
+    KernelWait::after(Duration::from_secs(TTL + 1)).await;
+    let probe = async |agent: &HostId| {
+        for (number, kind, works) in [(living, "living", !denies), (revoked, "revoked", false)] {
+            let (status, _) = request(*agent, Method::GET, &path(number), &Value::Null).await?;
+            if (status == 200) != works {
+                return Err(format!("in an outage {agent} answers a {kind} token with {status}"));
+            }
+        }
+        Ok(())
+    };
+    try_join_all(agents.iter().map(probe)).await.map(drop)
+}
+
+fn spec(number: u128) -> Value {
+    json!({"AccessorID": AclId::from_u128(number).to_string(), "SecretID": secret(number), "Policies": [{"Name": "global-management"}]})
 }
 
 fn secret(number: u128) -> String {
@@ -179,7 +214,6 @@ impl TokenUser {
             return;
         }
         self.shared().managers.push(host);
-        let spec = |number| json!({"AccessorID": AclId::from_u128(number).to_string(), "SecretID": secret(number), "Policies": [{"Name": "global-management"}]});
         let (create, mut number) = (format!("/v1/acl/token?token={own}"), 1_000);
         let brief = json!({"SecretID": secret(number), "ExpirationTTL": "1m"});
         let brief_since = self.ask(Method::PUT, &create, &brief).await.filter(|reply| reply.status == 200).map(|_| now());

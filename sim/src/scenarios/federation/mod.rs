@@ -1,5 +1,6 @@
 //! Three datacenters of three servers and a client agent each, with round trips of 20 to 200 ms, jitter and loss
 //! between them. Users work in their own datacenter and across the links while one of [`WanFault`] is injected.
+//! At the end the primary is restored from a snapshot, and the others must follow its ACLs back.
 
 mod faults;
 mod users;
@@ -7,13 +8,16 @@ mod users;
 pub use faults::WanFault;
 
 use crate::harness::real_agent::TOKEN;
-use crate::harness::script::{configure, plan, until};
+use crate::harness::script::{configure, insist, plan, until};
+use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::federation::{self as invariants, WanHistory, datacenter_of};
 use crate::plan::Plan;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, NetworkConfig, now};
+use bytes::Bytes;
+use hyper::Method;
 use serde_json::json;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -53,9 +57,12 @@ pub async fn federation(fault: Option<WanFault>) -> Findings {
         let states: Vec<_> = agents.iter().filter_map(|(host, agent)| Some((*host, agent.0.raft()?.view().state.clone()))).collect();
         invariants::unsettled(&pools, &states)
     };
+    let settle = async |within| {
+        until(within, || unsettled().is_none()).await;
+        unsettled().map_or(Ok(()), Err)
+    };
     let simulated = async {
-        until(Duration::from_secs(30), || unsettled().is_none()).await;
-        unsettled().map_or(Ok(()), Err)?;
+        settle(Duration::from_secs(30)).await?;
         cluster
             .nodes
             .spawn(users::USER, users::prepare())
@@ -68,17 +75,35 @@ pub async fn federation(fault: Option<WanFault>) -> Findings {
         KernelWait::after(Duration::from_secs(8)).await;
         history.lock().expect("no panic while held").is_over = true;
         working.await.expect("users have no faults");
-        until(HEALS_WITHIN, || unsettled().is_none()).await;
-        unsettled().map_or(Ok(()), Err)
+        settle(HEALS_WITHIN).await
     };
     let ending = simulated.await;
+    // The checks of the history presume that no state is replaced.
+    let states = world::with(|w| w.seen.with(|record| record.states.take())).unwrap_or_default();
+    let restored = async {
+        ending?;
+        let archive = snapshot(Method::GET, Bytes::new()).await?;
+        insist(client_of(1), Method::PUT, "/v1/acl/token", &json!({})).await.map_err(|message| (invariants::LOCAL, message))?;
+        settle(HEALS_WITHIN).await?;
+        snapshot(Method::PUT, archive).await?;
+        settle(HEALS_WITHIN).await
+    };
+    let ending = restored.await;
     let mut history = history.lock().expect("no panic while held");
-    history.take_states(world::with(|w| w.seen.with(|record| record.states.take())).unwrap_or_default());
+    history.take_states(states);
     let found = invariants::check(&history).chain(ending.err());
     let answered = history.calls.iter().filter(|call| call.from != call.to && call.status == 200).count() as u64;
     Findings {
         violations: found.map(|(id, message)| Violation { id, message: format!("{fault:?}: {message}"), at: now() }).collect(),
         counts: [("answers-across", answered)].into(),
+    }
+}
+
+/// Saves or restores the primary's state.
+async fn snapshot(method: Method, archive: Bytes) -> Result<Bytes, (&'static str, String)> {
+    match Connection::new(client_of(1)).ask(method.clone(), "/v1/snapshot", archive, HEALS_WITHIN).await {
+        Ok(reply) if reply.status == 200 => Ok(reply.body),
+        other => Err((invariants::LOCAL, format!("{method} /v1/snapshot fails: {other:?}"))),
     }
 }
 

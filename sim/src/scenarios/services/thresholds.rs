@@ -53,6 +53,10 @@ async fn answer_runs(passes: impl Fn() -> Option<bool>) -> Result<u64, String> {
         KernelWait::after(Duration::from_millis(50)).await;
         shown.push(passes() == Some(true));
     }
+    // Deployment tools register a service again and again, which must not restart its timer.
+    wait(40).await;
+    check["Notes"] = "again".into();
+    insist(AGENT, Method::PUT, "/v1/agent/service/register", &json!({"Name": "web", "Check": check})).await?;
     check_counts(&results, &shown, (up, down)).map(|()| answered)
 }
 

@@ -4,7 +4,7 @@
 use super::{SECOND, deliver, overhear, wait};
 use crate::record::Prng;
 use crate::scenarios::gossip_scale::world::{GossipWorld, addr_of, name_of};
-use muster::gossip::{GossipInput, Tags};
+use muster::gossip::{EventKind, GossipInput, Tags};
 
 const MEMBERS: usize = 5;
 const CHANGES: u64 = 6;
@@ -36,10 +36,18 @@ fn change(world: &mut GossipWorld, number: u64, rng: &mut Prng) -> Result<(), St
         let tags = Tags::parse(pairs.collect()).expect("short tags");
         world.input(member, GossipInput::SetTags { tags });
     }
+    let noticed = world.noticed.len();
     world.input(member, GossipInput::Join { ticket: number, addrs: vec![addr_of((member + 1) % MEMBERS)] });
     wait(world, "agreement on every member's state and tags", agree)?;
     world.run_for(5 * SECOND);
-    Ok(())
+    let own = world.machine(member).member(&name_of(member)).ok_or("a member does not know itself")?;
+    let mut joins =
+        world.noticed[noticed..].iter().map(|it| &it.event).filter(|it| it.kind == EventKind::Joined && it.member.name() == own.name());
+    if joins.any(|it| it.member.tags() != own.tags()) {
+        Err(format!("{} has joined with the tags of its last life", own.name()))
+    } else {
+        Ok(())
+    }
 }
 
 fn agree(world: &GossipWorld) -> bool {

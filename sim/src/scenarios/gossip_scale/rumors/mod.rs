@@ -4,6 +4,7 @@ mod churn;
 mod comeback;
 mod lone_accuser;
 mod queries;
+mod reaping;
 mod resurrection;
 mod slow_member;
 
@@ -20,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The invariant, a description, and the function that runs the case.
 type Case = (&'static str, &'static str, fn(u64) -> Result<(), String>);
 
-const CASES: [Case; 8] = [
+const CASES: [Case; 9] = [
     ("G6-no-resurrection", "a member dies twice; another hears of its second life only afterwards", resurrection::simulate),
     ("G4-living-stay-alive", "a member has missed that another came back, and hears it suspected", comeback::missed_return),
     ("G4-living-stay-alive", "a member that is suspected itself calls a living one dead", comeback::word_of_a_suspect),
@@ -28,6 +29,7 @@ const CASES: [Case; 8] = [
     ("G7-membership-converges", "members die, leave, return and change their tags; then old datagrams arrive", churn::simulate),
     ("G2-slow-member-doubts-itself", "one member gets everything seconds late", slow_member::simulate),
     ("G13-lone-accuser-waits", "a member that is cut off suspects all others", lone_accuser::simulate),
+    ("G14-reaped-in-time", "one member leaves and one fails, and days pass", reaping::simulate),
     ("G12-answers-count-once", "members answer a query twice, and too late", queries::simulate),
 ];
 
