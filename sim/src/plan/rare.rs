@@ -28,7 +28,7 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
     ("stream-batch", "a follower of changes gets them in several batches"),
     ("unsettled-leader", "a leader rejects a write once"),
     ("view-batch", "a subscription's changes take several responses"),
-    ("view-count", "a client agent's cache is full"),
+    ("view-count", "a client agent's cache is full, and evicts a view"),
     ("view-names", "a subscription's request is full"),
 ];
 

@@ -2,17 +2,20 @@
 //!
 //! A fault strikes the leader while writes are in flight through every agent. It ends before they time out, but often
 //! after the others have committed them and compacted their logs. The clients of `chaos` have given up by then.
+//! Then blocking queries, a leadership transfer and replication are each interrupted once.
 
 use super::promise::{READER, WRITER, kv_client, on_three};
 use crate::checker::{Action, Nanos};
-use crate::harness::script::{cut, heal, until};
+use crate::harness::script::{cut, heal, insist, request, until};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::plan::Plan;
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
-use futures_util::future::join_all;
+use futures_util::future::{TryFutureExt, join_all, try_join_all};
+use hyper::Method;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const ROUNDS: u32 = 6;
@@ -29,9 +32,10 @@ pub async fn in_doubt() -> Findings {
     let mut rng = Prng::new(plan.seed, "in-doubt", 0);
     let (cluster, recorder) = (Cluster::<RealAgent>::start(&plan), HistoryRecorder::new());
     for round in 0..ROUNDS {
-        KernelWait::after(Duration::from_secs(3)).await;
-        until(TIMEOUT, || cluster.leader().is_some()).await;
-        let Some(leader) = cluster.leader() else { return Findings::of_script("R12-liveness", Err("there is no leader".to_owned())) };
+        let leader = match leader(&cluster).await {
+            Ok(leader) => leader,
+            Err(message) => return Findings::of_script("R12-liveness", Err(message)),
+        };
         let (at, lasts) = (FaultTarget::At(leader), rng.millis(1_000..5_000));
         let faults = [
             Fault::Isolate(at),
@@ -55,7 +59,10 @@ pub async fn in_doubt() -> Findings {
             writer.await.expect("users' hosts have no faults");
         }
     }
-    if let Err(message) = diverge(&cluster, &plan, &recorder).await {
+    if let Err(message) = interrupt_waits(&cluster, &plan).await {
+        return Findings::of_script("B2-wait-ends", Err(message));
+    }
+    if let Err(message) = fail_transfer(&cluster, &plan).and_then(|()| diverge(&cluster, &plan, &recorder)).await {
         return Findings::of_script("R12-liveness", Err(message));
     }
     let mut record = world::with(|w| w.seen.take());
@@ -64,10 +71,43 @@ pub async fn in_doubt() -> Findings {
     Findings { violations, counts: [("requests", history.operations.len() as u64)].into() }
 }
 
+async fn leader(cluster: &Cluster<RealAgent>) -> Result<HostId, String> {
+    KernelWait::after(Duration::from_secs(3)).await;
+    until(TIMEOUT, || cluster.leader().is_some()).await;
+    cluster.leader().ok_or_else(|| "there is no leader".to_owned())
+}
+
+/// A blocking query that loses its server waits only for the rest of its time at the next.
+async fn interrupt_waits(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> {
+    let leader = leader(cluster).await?;
+    let index = cluster.agent(leader).and_then(|agent| Some(agent.0.raft()?.view().index)).unwrap_or(1);
+    // `request` gives up after 20 s.
+    let path = format!("kv/unwritten?index={index}&wait=15s");
+    let waits = plan.agents().into_iter().filter(|agent| *agent != leader).map(|agent| request(agent, Method::GET, &path, &Value::Null));
+    let crash = async {
+        KernelWait::after(Duration::from_secs(10)).await;
+        cluster.nodes.crash(leader, Crash::Process);
+        cluster.nodes.restart(leader);
+    };
+    tokio::join!(try_join_all(waits), crash).0.map(drop)
+}
+
+/// Writes must resume after a leadership transfer to a server that never learns of it.
+async fn fail_transfer(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> {
+    let leader = leader(cluster).await?;
+    let target = HostId(leader.0 % 3 + 1);
+    let id = cluster.agent(target).ok_or("a server has not restarted")?.0.node_id();
+    cut(target, &plan.servers);
+    request(leader, Method::POST, &format!("operator/raft/transfer-leader?id={id}"), &Value::Null).await?;
+    insist(leader, Method::PUT, "/v1/catalog/register", &json!({"Node": "outside", "Address": "192.0.2.1"})).await?;
+    heal(target, &plan.servers);
+    KernelWait::after(TIMEOUT).await;
+    Ok(())
+}
+
 /// A deposed leader has the longest log, and the only other live server the newest. The two must elect the latter.
 async fn diverge(cluster: &Cluster<RealAgent>, plan: &Plan, recorder: &HistoryRecorder) -> Result<(), String> {
-    KernelWait::after(Duration::from_secs(3)).await;
-    let old = cluster.leader().ok_or("there is no leader")?;
+    let old = leader(cluster).await?;
     cut(old, &plan.servers);
     let end = now() + WARM_UP.as_nanos() as u64;
     let writers = Vec::from_iter((100..120).map(|client| cluster.nodes.spawn(WRITER, write(client, old, recorder.clone(), end))));

@@ -82,6 +82,16 @@ async fn watch(host: HostId, index: u64) {
     drop(Connection::new(host).ask(Method::GET, &format!("/v1/kv/?keys&stale&index={index}"), Default::default(), WITHIN * 2).await);
 }
 
+/// A report must agree with itself at any time, not only once the cluster has converged.
+fn check_tolerance(report: &Value) {
+    let voters = || list(&report["Servers"]).filter(|server| server["Voter"] == true);
+    // A joint configuration may tolerate less.
+    let most = voters().filter(|server| server["Healthy"] == true).count().saturating_sub(voters().count() / 2 + 1);
+    if report["FailureTolerance"].as_u64() > Some(most as u64) {
+        world::with(|w| w.fail(ID, format!("autopilot's healthy voters tolerate {most} failures, but it reports {report}")));
+    }
+}
+
 impl ServerOperator {
     /// The leader's configuration: whether each server votes.
     fn configuration(&self) -> BTreeMap<HostId, bool> {
@@ -248,6 +258,9 @@ impl ServerOperator {
         });
         for (host, path, pattern) in reports.into_iter().chain(copies) {
             let (_, actual) = request(host, Method::GET, path, &Value::Null).await?;
+            if path.ends_with("/health") {
+                check_tolerance(&actual);
+            }
             Expectation { host, observable: Observable::Http(path.into()), pattern }.check(&actual)?;
         }
         Ok(())

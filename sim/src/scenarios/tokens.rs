@@ -130,7 +130,7 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
     }
     let state = cluster.leader().and_then(|leader| Some(cluster.agent(leader)?.0.raft()?.view().state.clone())).unwrap_or_default();
     let manager = shared.lock().expect("no panic while held").managers.first().map(|host| secret(host.0.into()));
-    let in_outage = outage(&plan.agents(), &manager.unwrap_or_default(), down_policy == "deny").await;
+    let in_outage = outage(&plan, &manager.unwrap_or_default(), down_policy == "deny").await;
     let mut shared = shared.lock().expect("no panic while held");
     let stored = state.acl().tokens().filter(|token| token.spec.description.starts_with("Bootstrap")).count();
     if shared.managers.len() != 1 || stored != 1 {
@@ -146,8 +146,8 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
 
 /// Every agent uses two tokens, one of which is then revoked. Cut off from all others, it must treat the living one as
 /// the down policy says, and must not revive the other.
-async fn outage(agents: &[HostId], manager: &str, denies: bool) -> Result<(), String> {
-    let (living, revoked) = (900, 901);
+async fn outage(plan: &Plan, manager: &str, denies: bool) -> Result<(), String> {
+    let (agents, living, revoked) = (&plan.agents(), 900, 901);
     let path = |number| format!("agent/self?token={}", secret(number));
     for number in [living, revoked] {
         insist(agents[0], Method::PUT, &format!("/v1/acl/token?token={manager}"), &spec(number)).await?;
@@ -162,7 +162,9 @@ async fn outage(agents: &[HostId], manager: &str, denies: bool) -> Result<(), St
     let probe = async |agent: &HostId| {
         for (number, kind, works) in [(living, "living", !denies), (revoked, "revoked", false)] {
             let (status, _) = request(*agent, Method::GET, &path(number), &Value::Null).await?;
-            if (status == 200) != works {
+            // A full cache would miss a revocation, so it extends no token.
+            let is_full = status == 500 && plan.clients.contains(agent) && plan.rare.contains(&"view-count");
+            if (status == 200) != works && !is_full {
                 return Err(format!("in an outage {agent} answers a {kind} token with {status}"));
             }
         }

@@ -25,7 +25,7 @@ use super::wire::{
 use super::{MAX_DIGESTS, MAX_NAME_LEN, NAMES_IN_REQUEST};
 use crate::logic::query::{Answer, Query};
 use crate::logic::rate_limit::RateLimit;
-use crate::model::simulation::is_at_bound;
+use crate::model::simulation::{bound, is_at_bound};
 use crate::model::{Deadline, Index, Instant, Machine, codec};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -176,7 +176,10 @@ impl SubscribedViews {
     /// Evicts the least recently used view, unless it is still warm.
     fn make_room(&mut self, now: Instant) -> bool {
         let oldest = self.views.iter().min_by_key(|(_, view)| (view.used, view.number));
-        match oldest.filter(|(_, view)| now.since(view.used) >= WARM).map(|(query, _)| query.clone()) {
+        match oldest
+            .filter(|(_, view)| now.since(view.used) >= bound("view-count", WARM, Duration::from_secs(1)))
+            .map(|(query, _)| query.clone())
+        {
             Some(query) => {
                 self.remove(&query);
                 true

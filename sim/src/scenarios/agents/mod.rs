@@ -72,7 +72,11 @@ async fn simulate() -> Result<u64, String> {
         operator.check_filters().await?;
     }
     operator.bypass().await?;
-    operator.converge(EVENTUALLY).await.map(|()| ROUNDS)
+    operator.converge(EVENTUALLY).await?;
+    configure(AGENTS[1], "check_update_interval", json!("2s"));
+    operator.persist_token(AGENTS[1]).await?;
+    operator.restart(AGENTS[1]).await?;
+    observe::outputs(AGENTS[1]).await.map(|()| ROUNDS)
 }
 
 impl AgentOperator {

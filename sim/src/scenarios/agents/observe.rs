@@ -1,9 +1,9 @@
 //! Compares what the agents show with the model.
 
-use super::{AGENTS, AgentOperator, REMOTE};
+use super::{AGENTS, AgentOperator, PROMPTLY, REMOTE};
 use crate::harness::dns::{self, DnsTransport};
 use crate::harness::script::{eventually, request};
-use crate::invariants::agent_model::{Observable, filters, list};
+use crate::invariants::agent_model::{Expectation, Observable, filters, list};
 use crate::record::HostId;
 use crate::world;
 use hyper::Method;
@@ -42,6 +42,18 @@ impl AgentOperator {
         }
         Ok(())
     }
+}
+
+/// A check's new output reaches the catalog within `check_update_interval`, although its status stays.
+pub(super) async fn outputs(host: HostId) -> Result<(), String> {
+    request(host, Method::PUT, "agent/check/register", &json!({"Name": "output", "TTL": "1h"})).await?;
+    for output in ["a", "b", "c", "b"] {
+        request(host, Method::PUT, "agent/check/update/output", &json!({"Status": "passing", "Output": output})).await?;
+        let observable = Observable::Http(format!("health/node/{host}?filter=CheckID==output"));
+        let expected = Expectation { host, observable, pattern: json!([{"Output": output}]) };
+        eventually(PROMPTLY, async || expected.check(&observe(host, &expected.observable).await?)).await?;
+    }
+    Ok(())
 }
 
 fn rows(body: &Value) -> Vec<&Value> {

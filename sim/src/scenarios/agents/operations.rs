@@ -2,7 +2,7 @@
 
 use super::definitions::{self, SERVICES};
 use super::{AGENTS, AgentOperator, PROMPTLY, SERVER, WEB_TOKEN, targets};
-use crate::harness::script::{insist, note, request};
+use crate::harness::script::{configure, insist, note, request};
 use crate::invariants::agent_model::{AgentModel, Expectation, Observable, STATUSES, list, text};
 use crate::invariants::api::REASON;
 use crate::record::{Fault, FaultTarget, HostId};
@@ -153,6 +153,16 @@ impl AgentOperator {
             }
         }
         Ok(())
+    }
+
+    /// Moves the token for DNS from an agent's files to the API, which must keep it across restarts.
+    pub(super) async fn persist_token(&mut self, host: HostId) -> Result<(), String> {
+        let Some(mut acl) = world::with(|w| w.settings[&host].get("acl").cloned()) else { return Ok(()) };
+        let token = std::mem::replace(&mut acl["tokens"]["dns"], "anonymous".into());
+        acl["enable_token_persistence"] = true.into();
+        configure(host, "acl", acl);
+        self.put(host, "agent/reload", &Value::Null, false).await?;
+        self.put(host, "agent/token/dns", &json!({"Token": token}), false).await.map(drop)
     }
 
     /// Changes the catalog behind the agents' backs. Anti-entropy must undo all but tags with `enable_tag_override`.

@@ -3,7 +3,7 @@
 
 use super::is_one_cluster;
 use crate::harness::real_agent::leader_state;
-use crate::harness::script::{configure, note, plan, until};
+use crate::harness::script::{configure, cut, note, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
 use crate::record::{Crash, HostId, Prng};
 use crate::world;
@@ -55,7 +55,20 @@ async fn simulate() -> Result<u64, String> {
     if until(WATCHED, || listed(&cluster).is_some_and(|nodes| nodes != wanted(&places))).await {
         return Err(format!("beside a copied disk and a stranger the catalog has {:?}", listed(&cluster)));
     }
-    Ok(4)
+    cluster.nodes.crash(TWIN, Crash::Process);
+    rejoin(&cluster).await.map(|()| 5)
+}
+
+/// Without `retry_join`, the client agent finds the server that has moved by the address on its disk.
+async fn rejoin(cluster: &Cluster<RealAgent>) -> Result<(), String> {
+    cluster.nodes.crash(NEW_CLIENT, Crash::Process);
+    configure(NEW_CLIENT, "retry_join", json!([]));
+    cut(NEW_CLIENT, &SERVERS);
+    // Until the others no longer gossip to it.
+    KernelWait::after(TIMEOUT).await;
+    cluster.nodes.restart(NEW_CLIENT);
+    let has_joined = until(WATCHED, || cluster.agent(NEW_CLIENT).is_some_and(|agent| agent.view().contains_key(&NEW_SERVER))).await;
+    if has_joined { Ok(()) } else { Err("a restarted agent does not find a server at its new address".to_owned()) }
 }
 
 fn start_with_disk_of(cluster: &Cluster<RealAgent>, from: HostId, to: HostId) {

@@ -1,5 +1,5 @@
 //! G11: an agent receives each event once, even across a crash; and an event that it fires after a restart has a later
-//! Lamport time than all that it had received.
+//! Lamport time than all that it had received. A new member receives none from before it joined.
 
 use super::{rng, wait};
 use crate::harness::script::{insist, plan};
@@ -10,6 +10,7 @@ use serde_json::Value;
 
 const SERVER: HostId = HostId(1);
 const CLIENTS: [HostId; 2] = [HostId(11), HostId(12)];
+const NEWCOMER: HostId = HostId(13);
 const ROUNDS: u64 = 3;
 
 /// Fires events, and repeatedly kills a client agent.
@@ -18,7 +19,8 @@ pub async fn events() -> Findings {
 }
 
 async fn simulate() -> Result<u64, String> {
-    let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan(&[SERVER], &CLIENTS, &[])), rng());
+    let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan(&[SERVER], &[CLIENTS[0], CLIENTS[1], NEWCOMER], &[])), rng());
+    cluster.nodes.crash(NEWCOMER, Crash::Process);
     let (victim, mut latest) = (CLIENTS[0], 0);
     for round in 0..ROUNDS {
         wait(rng.within(3..6)).await;
@@ -45,5 +47,11 @@ async fn simulate() -> Result<u64, String> {
         wait(rng.below(3)).await;
         cluster.nodes.restart(victim);
     }
-    Ok(ROUNDS)
+    cluster.nodes.restart(NEWCOMER);
+    wait(5).await;
+    insist(SERVER, Method::PUT, "/v1/event/fire/last", &Value::Null).await?;
+    // Until the next push/pull.
+    wait(40).await;
+    let list = insist(NEWCOMER, Method::GET, "/v1/event/list", &Value::Null).await?;
+    if list[0]["Name"] == "last" && list[1].is_null() { Ok(ROUNDS) } else { Err(format!("a new member has received {list}")) }
 }

@@ -31,10 +31,7 @@ fn change(world: &mut GossipWorld, number: u64, rng: &mut Prng) -> Result<(), St
         world.restart(member);
     }
     if rng.chance(700_000) {
-        let own = world.machine(member).member(&name_of(member)).ok_or("a member does not know itself")?;
-        let pairs = own.tags().as_map().clone().into_iter().chain([("rack".to_owned(), number.to_string())]);
-        let tags = Tags::parse(pairs.collect()).expect("short tags");
-        world.input(member, GossipInput::SetTags { tags });
+        set_tags(world, member, number)?;
     }
     let noticed = world.noticed.len();
     world.input(member, GossipInput::Join { ticket: number, addrs: vec![addr_of((member + 1) % MEMBERS)] });
@@ -48,6 +45,26 @@ fn change(world: &mut GossipWorld, number: u64, rng: &mut Prng) -> Result<(), St
     } else {
         Ok(())
     }
+}
+
+pub(super) fn quick_restart(seed: u64) -> Result<(), String> {
+    let mut world = GossipWorld::formed(seed, MEMBERS);
+    for life in 0..2 {
+        world.restart(0);
+        set_tags(&mut world, 0, life)?;
+        world.input(0, GossipInput::Join { ticket: life, addrs: vec![addr_of(1)] });
+        wait(&mut world, "agreement on the new tags", agree)?;
+        world.run_for(5 * SECOND);
+    }
+    Ok(())
+}
+
+fn set_tags(world: &mut GossipWorld, member: usize, number: u64) -> Result<(), String> {
+    let own = world.machine(member).member(&name_of(member)).ok_or("a member does not know itself")?;
+    let pairs = own.tags().as_map().clone().into_iter().chain([("rack".to_owned(), number.to_string())]);
+    let tags = Tags::parse(pairs.collect()).expect("short tags");
+    world.input(member, GossipInput::SetTags { tags });
+    Ok(())
 }
 
 fn agree(world: &GossipWorld) -> bool {

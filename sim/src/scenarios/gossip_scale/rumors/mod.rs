@@ -21,12 +21,14 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The invariant, a description, and the function that runs the case.
 type Case = (&'static str, &'static str, fn(u64) -> Result<(), String>);
 
-const CASES: [Case; 9] = [
+const CASES: [Case; 11] = [
     ("G6-no-resurrection", "a member dies twice; another hears of its second life only afterwards", resurrection::simulate),
     ("G4-living-stay-alive", "a member has missed that another came back, and hears it suspected", comeback::missed_return),
     ("G4-living-stay-alive", "a member that is suspected itself calls a living one dead", comeback::word_of_a_suspect),
     ("G7-membership-converges", "half of 60 members restart at once without state", mass_restart),
     ("G7-membership-converges", "members die, leave, return and change their tags; then old datagrams arrive", churn::simulate),
+    ("G7-membership-converges", "two halves of a pool are partitioned for ten minutes", halves),
+    ("G7-membership-converges", "a member restarts unnoticed, with other tags at the same incarnation", churn::quick_restart),
     ("G2-slow-member-doubts-itself", "one member gets everything seconds late", slow_member::simulate),
     ("G13-lone-accuser-waits", "a member that is cut off suspects all others", lone_accuser::simulate),
     ("G14-reaped-in-time", "one member leaves and one fails, and days pass", reaping::simulate),
@@ -47,6 +49,14 @@ pub async fn rumors() -> Findings {
 fn mass_restart(seed: u64) -> Result<(), String> {
     let took = super::restart::mass_restart(seed).values[0];
     if took <= 30.0 { Ok(()) } else { Err(format!("everyone was alive to everyone after {took:.0} s, and 30 s are allowed")) }
+}
+
+fn halves(seed: u64) -> Result<(), String> {
+    let mut world = GossipWorld::formed(seed, 6);
+    world.link.groups[3..].fill(1);
+    world.run_for(600 * SECOND);
+    world.link.groups.fill(0);
+    wait(&mut world, "the reunion", GossipWorld::all_alive_to_all)
 }
 
 fn is_failed(world: &GossipWorld, options: usize, member: usize) -> bool {
