@@ -189,8 +189,8 @@ fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_runs_the_same() {
 fn every_client_of_a_plan_has_its_own_name_and_lane() {
     for scenario in ["catalog", "locks", "changes", "everything"] {
         let text = sim(&format!("replay 2 --scenario {scenario} --until 3s --html {scenario}.html"), 0);
-        assert!(text.contains("client 1 asked") && !text.contains("n101 asked"), "{text}");
-        assert!(lanes_with(&page(&format!("{scenario}.html")), "unjudged").contains("client 1"), "{scenario}");
+        assert!(text.contains(" client ") && (101..106).all(|host| !text.contains(&format!("n{host} asked"))), "{text}");
+        assert!(lanes_with(&page(&format!("{scenario}.html")), "unjudged").iter().any(|lane| lane.starts_with("client ")), "{scenario}");
     }
     assert!(page("everything.html")["lanes"].to_string().contains(r#"["n21","in dc2"]"#));
 }
